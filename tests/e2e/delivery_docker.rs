@@ -66,3 +66,13 @@ fn builds_yield_and_can_run_on_another_daemon() {
 fn builds_leave_with_their_release() {
     run(&Lab::with_busybox("old-builds"), &["old_builds"], None);
 }
+
+#[test]
+#[ignore = "needs dockerd: run `make guides`"]
+fn a_takeover_from_another_checkout_misses_nothing() {
+    run(
+        &Lab::new("takeover"),
+        &["dockerd", "takeover_elsewhere"],
+        None,
+    );
+}

@@ -1,7 +1,7 @@
 //! Deploys a project and rolls it back. Start at [`execute`].
 
 pub mod canary;
-mod crash_loops;
+pub(crate) mod crash_loops;
 pub(crate) mod dry_run;
 pub mod execute;
 mod failed_update;

@@ -122,6 +122,7 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
             failpoint("from-docker", "copied");
         }
         up::run_detached(context, release.clone(), context.observe().await?).await?;
+        crate::deploy::crash_loops::settle(context, began).await?;
         journal::finish(context).await?;
         Ok(OK)
     }));

@@ -1,6 +1,6 @@
 //! Warns about crash loops that `up --wait` leaves as they are. They do not fail it: Docker Compose succeeds
-//! too, and a container that has just recovered still counts as looping. Only the release of a Git source, which nobody
-//! watches, has to [`settle`].
+//! too, and a container that has just recovered still counts as looping. Only a release that is undone if it fails,
+//! from Git or from Docker, has to [`settle`].
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ pub(super) async fn warn(context: &ProjectContext<'_>, up: &Up, began: Time) -> 
 }
 
 /// Fails if a container that was created since `began` keeps crashing.
-pub(super) async fn settle(context: &ProjectContext<'_>, began: Time) -> Result<()> {
+pub(crate) async fn settle(context: &ProjectContext<'_>, began: Time) -> Result<()> {
     let sample = async || {
         let mut all = context.target.containers(context, &[]).await?;
         // A cluster has its times in seconds.

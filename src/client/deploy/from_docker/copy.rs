@@ -91,6 +91,15 @@ pub(super) async fn check(context: &ProjectContext<'_>, up: &Up, moves: &mut Mov
             ));
         }
     }
+    for text in &moves.losses {
+        if up.allow_empty_volumes {
+            moves.warnings.push(text.clone());
+        } else {
+            problems.push(format!(
+                "{text}: use the directory, files and variables that Docker has, {OVERRIDE_HINT}"
+            ));
+        }
+    }
     for (old, new) in &moves.paths {
         let text = format!("the data in {old} on Docker's host is not copied");
         if up.allow_empty_volumes || has_content(context, new).await {

@@ -1,16 +1,19 @@
 //! Warns when a plain `up` is about to create empty volumes whose data is in Docker.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
-use orc_base::Result;
+use orc_base::{Result, os};
 use orc_commands::remote::dockerd;
 use orc_compose::plan::Up;
+use orc_compose::record::paths;
 use orc_compose::state::labels;
 use orc_compose::state::observe::Observed;
 use orc_docker_api::dockerd::Source;
 use orc_terminal::out;
 
+use crate::data::inventory;
 use crate::deploy::execute::ProjectContext;
 use crate::from_docker::survey::{belongs_to, label};
 use crate::handover::volumes::cluster_volumes;
@@ -55,12 +58,18 @@ async fn left_in_docker(
     };
     let running = context.target.running(context, observed).await?;
     let (mut named, mut with_anonymous) = (BTreeSet::new(), BTreeSet::new());
+    let mut binds = Vec::new();
     let scope = up.scope(project)?;
     for service in scope
         .iter()
         .filter(|name| !running.services.contains_key(*name))
         .filter_map(|name| project.service(name))
     {
+        binds.extend(
+            paths::binds(project, service)
+                .filter(|(_, mount)| !mount.read_only)
+                .map(|(path, mount)| (&service.name, path, &mount.target)),
+        );
         let mut mounts = service
             .volumes
             .iter()
@@ -85,7 +94,7 @@ async fn left_in_docker(
             with_anonymous.insert(service.name.as_str());
         }
     }
-    if named.is_empty() && with_anonymous.is_empty() {
+    if named.is_empty() && with_anonymous.is_empty() && binds.is_empty() {
         return Ok(found);
     }
     let docker = dockerd::connect(&endpoint).await?;
@@ -102,6 +111,24 @@ async fn left_in_docker(
     let containers = docker
         .containers(Some(&format!("{}={}", labels::PROJECT, project.name)))
         .await?;
+    let data = inventory::read(context, observed).await?;
+    for (service, path, target) in binds {
+        let is_known = path.is_file() || data.mounts.iter().any(|known| known.target == *target);
+        let own = containers
+            .iter()
+            .filter(|container| !is_known && label(container, labels::SERVICE) == service);
+        for mount in own
+            .flat_map(|container| &container.mounts)
+            .filter(|mount| mount.target == *target)
+        {
+            if let Source::Path(old) = &mount.source
+                && os::canonicalize(Path::new(old)).unwrap_or(old.into())
+                    != os::canonicalize(path).unwrap_or(path.into())
+            {
+                found.insert(old.clone());
+            }
+        }
+    }
     for volume in docker.volumes().await? {
         if volume.owns_data() && named.contains(&volume.name) {
             found.insert(format!("volume {}", volume.name));

@@ -47,6 +47,8 @@ pub(super) struct Moves {
     pub(super) replicas: Replicas,
     /// Data that is not copied: its path in Docker, and the path on orc's host where the user has to put it.
     pub(super) paths: BTreeSet<(String, String)>,
+    /// The mounts that would have other content than in Docker.
+    pub(super) losses: BTreeSet<String>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -73,6 +75,15 @@ fn is_one_off(container: &Container) -> bool {
 
 fn all_services(project: &Project) -> impl Iterator<Item = &Service> {
     project.services.values().chain(project.disabled.values())
+}
+
+/// Whether the project lacks a file of its own, which is no part of its data either.
+fn is_missing(project: &Project, path: &Path) -> bool {
+    project.relative_binds.contains(path)
+        && !orc_archive::project::kind(path).is_ok_and(PathKind::has_content)
+        && mounts::writable_roots(project, BTreeSet::new())
+            .iter()
+            .all(|root| !path.starts_with(root))
 }
 
 impl Survey {
@@ -286,16 +297,39 @@ impl Survey {
             let new_path = new_source.filter(|_| declared.is_some_and(|new| new.kind == "bind"));
             match (&mount.source, new_path) {
                 (Source::Volume(name), _) if moves.volumes.contains_key(name) => {}
-                (Source::Volume(name), _) if service.is_some() && new_source.is_none() && self.volume(name).is_some_and(|found| found.anonymous) => {
+                (Source::Volume(name), _)
+                    if service.is_some()
+                        && new_source.is_none()
+                        && self.volume(name).is_some_and(|found| found.anonymous) =>
+                {
                     volumes.insert(target.clone(), name.clone());
-                    moves.volumes.insert(name.clone(), NewVolume { anonymous: true, source: Some(mount.source.clone()), ..NewVolume::default() });
+                    moves.volumes.insert(
+                        name.clone(),
+                        NewVolume {
+                            anonymous: true,
+                            source: Some(mount.source.clone()),
+                            ..NewVolume::default()
+                        },
+                    );
+                }
+                (Source::Path(old), Some(new))
+                    if !mount.is_writable && old != new && is_missing(project, new.as_ref()) =>
+                {
+                    moves.losses.insert(format!("service {key}: {target} is {old} in Docker, but this checkout has nothing in {new}"));
                 }
                 (Source::Path(old), _) if !mount.is_writable || !is_data_path(old.as_ref()) => {}
                 (Source::Path(old), Some(new)) => self.add_bind(project, old, new, moves),
                 (Source::Path(_), None) if container.has_volumes_from => {}
-                (Source::Volume(name) | Source::Path(name), _) => moves.warnings.push(format!(
-                    "service {key}: the data of {target} is left behind in Docker, because the Compose file does not mount {name} there"
-                )),
+                (Source::Volume(name) | Source::Path(name), _) => {
+                    let text = format!(
+                        "service {key}: the data of {target} is left behind in Docker, because the Compose file does not mount {name} there"
+                    );
+                    if declared.is_some() {
+                        moves.losses.insert(text);
+                    } else {
+                        moves.warnings.push(text);
+                    }
+                }
             }
         }
         if !volumes.is_empty() {

@@ -118,7 +118,14 @@ fn a_directory_is_copied_only_if_orc_would_not_find_it() {
 fn data_that_would_be_missed_is_reported() {
     let mut survey = survey(vec![container("db", "1", "shop_db")]);
     let renamed = survey.moves(&project("'new:/data'", "new: {}"), &Up::default());
-    assert!(renamed.unwrap().warnings[0].contains("left behind"));
+    assert!(
+        renamed
+            .unwrap()
+            .losses
+            .first()
+            .unwrap()
+            .contains("left behind")
+    );
     survey.others.push(container("other", "1", "shop_db"));
     for (volume, expected) in [
         ("db: {}", "also writes"),
