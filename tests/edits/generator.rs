@@ -27,7 +27,7 @@ pub(crate) struct Sequence<'s, S> {
     /// The top-level `x-orc-backup`.
     pub(crate) backup_settings: Option<String>,
     /// The `protected` of the file's environment, once it has one.
-    protects: Option<bool>,
+    pub(crate) protects: Option<bool>,
     /// Whether a release has certainly stored that protection.
     is_protected: bool,
     commands: u32,
@@ -200,6 +200,10 @@ impl<'s, S: System> Sequence<'s, S> {
             1..=3 => self.protects = Some(true),
             _ => {}
         }
+        self.check_protection();
+    }
+
+    pub(crate) fn check_protection(&mut self) {
         if self.is_protected {
             let (has_succeeded, output) =
                 self.system

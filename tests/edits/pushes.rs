@@ -51,7 +51,19 @@ impl<S: System> Sequence<'_, S> {
             _ => self.service(&name).network ^= 1,
         }
         self.change_version(None);
+        // A commit that fails must not end the protection.
+        let protects = self.protects;
+        if self
+            .model
+            .file
+            .values()
+            .any(|service| service.fault != Fault::None)
+        {
+            self.protects = protects.map(|_| false);
+        }
         self.check(&Command::Push);
+        self.protects = protects;
+        self.check_protection();
         if self.model.running != self.model.file {
             // A force push takes the commit back.
             self.model.file = before;

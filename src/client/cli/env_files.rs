@@ -16,12 +16,25 @@ pub(crate) fn environment() -> Result<Environment<'static>> {
 
 fn decrypting(plain: Environment<'static>) -> Environment<'static> {
     Environment {
-        read: &|file| read(file),
+        read: &|file| read(file, str::to_owned),
         ..plain
     }
 }
 
-fn read(file: &str) -> Result<String> {
+/// For `compose run --env-from-file`, which has the syntax of `.env`.
+pub(crate) fn read_dotenv(file: &str) -> Result<String> {
+    read(file, |value| {
+        format!(
+            "\"{}\"",
+            value
+                .replace('\\', "\\\\")
+                .replace('"', "\\\"")
+                .replace('$', "$$")
+        )
+    })
+}
+
+fn read(file: &str, quote: fn(&str) -> String) -> Result<String> {
     let text = input::read_file(file)?;
     let Some(encrypted) = Encrypted::recognize(file.as_ref(), text.as_bytes()) else {
         return Ok(text);
@@ -32,7 +45,7 @@ fn read(file: &str) -> Result<String> {
                 "{file}: {name} has several lines, which `--env-file` does not support"
             )));
         }
-        Ok(format!("{name}={value}\n"))
+        Ok(format!("{name}={}\n", quote(&value)))
     };
     match encrypted.variables()? {
         Variables::Text(text) => Ok(text),

@@ -148,8 +148,9 @@ pub fn load_from(options: &LoadOptions, files: &dyn Files) -> Result<Loaded> {
 fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Project> {
     let location = discover::find(&discovery_options(options), reader)?;
     let mut documents = parse_files(reader, &location.files)?;
+    let mut has_environments = location.environment.is_some();
     for (file, documents) in location.files.iter().zip(&mut documents) {
-        Definitions::default().take(file, documents)?;
+        has_environments |= Definitions::default().take(file, documents)?;
     }
     // The name does not matter for asking.
     if !reader.decryption.lacks_consent {
@@ -269,6 +270,7 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
     project.working_dir = location.directory;
     project.files = location.files;
     project.selected = location.environment;
+    project.has_environments = has_environments;
     project.findings = findings;
     project.remote = remote;
     project.environment = variables;

@@ -53,6 +53,8 @@ pub struct Project {
     /// service.
     pub findings: Vec<Finding>,
     pub remote: RemoteInfo,
+    /// Other projects may come from the same files.
+    pub has_environments: bool,
     /// The commit of a Git source's checkout, which has no `.git`.
     pub commit: Option<String>,
     /// The variables available to interpolation.

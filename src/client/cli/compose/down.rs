@@ -65,7 +65,7 @@ impl Down {
         }
         let context = flags.open_for_change(session, &project).await?;
         if self.volumes {
-            environment::confirm(&context, "deletes its volumes", self.yes).await?;
+            environment::confirm_removal(&context, self.yes).await?;
         }
         let options = DownOptions {
             services: self.services,

@@ -122,7 +122,7 @@ impl Run {
             });
         let ports = self.publish.iter().map(|text| port::publish(text));
         let files = self.env_from_file.iter();
-        let files = files.map(|name| Ok((name.clone(), input::read_file(name)?)));
+        let files = files.map(|name| Ok((name.clone(), crate::env_files::read_dotenv(name)?)));
         let files = files.collect::<Result<Vec<_>>>()?;
         Ok(RunOptions {
             command: command.to_vec(),

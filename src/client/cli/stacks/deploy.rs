@@ -13,6 +13,7 @@ use orc_compose::record::Location;
 use orc_compose::stack::model::Semantics;
 use orc_compose::stack::service::restarts_by_default;
 use orc_deploy::data::outdated;
+use orc_deploy::protection::environment;
 use orc_deploy::stack::deployment::{DeployRequest, Prune, deploy_stack};
 use orc_deploy::stack::images;
 use orc_deploy::target::select;
@@ -133,11 +134,13 @@ impl Deploy {
             allow_empty_volumes: self.volumes.allow_empty_volumes,
             drop_pins: false,
         };
-        outdated::check_stack(
-            &select::open_at(session, flags.run_options(), &project, Location::Cluster).await?,
-            request.allow_empty_volumes,
-        )
-        .await?;
+        let cluster =
+            &select::open_at(session, flags.run_options(), &project, Location::Cluster).await?;
+        // Not everyone who may deploy a stack can read a project's record.
+        if let Ok(Some(_)) = environment::protecting(cluster).await {
+            environment::confirm_release(cluster, &Default::default(), false).await?;
+        }
+        outdated::check_stack(cluster, request.allow_empty_volumes).await?;
         deploy_stack(
             &flags.open_host_target(session, &project).await?,
             &request,

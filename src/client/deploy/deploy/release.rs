@@ -115,11 +115,18 @@ impl RecordedState {
             .connection
             .member_name()
             .or(self.record.member.take());
-        self.record.environment = context
+        let environment = context
             .project
             .selected
             .clone()
-            .or(self.record.environment.take());
+            .or(self.record.environment.clone());
+        // A release that fails must not end a protection.
+        self.record.environment = self
+            .record
+            .environment
+            .take()
+            .filter(|last| last.protected)
+            .or(environment.clone());
         let before = self.running.clone();
         // A revision that failed on its certificate or did not settle can succeed without starting anything. One that lacks a hook cannot.
         let services = || context.project.services.values();
@@ -176,6 +183,7 @@ impl RecordedState {
             }
             crate::data::paths::identify(context, &mut self.record.data, &deployed).await;
         }
+        self.record.environment = environment;
         self.find_images(context, &deployed).await;
         self.record
             .succeed(&intent, &deployed, (&before, &self.running), &self.observed)?;

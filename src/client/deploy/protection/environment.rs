@@ -2,12 +2,15 @@
 //!
 //! The project's record has the protection too, so it holds however the project is selected.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Kind, Result};
 use orc_compose::model::Project;
 use orc_compose::plan::Up;
-use orc_compose::record::Record;
+use orc_compose::record::data::DataSource;
+use orc_compose::record::{Record, paths};
+use orc_compose::state::labels;
+use orc_host::container::ContainerFilter;
 use orc_terminal::{escape, out, prompt, terminal};
 
 use crate::deploy::execute::ProjectContext;
@@ -54,16 +57,91 @@ pub async fn confirm(context: &ProjectContext<'_>, effect: &str, yes: bool) -> R
     }
 }
 
-/// For a release that discards anonymous volumes, or has the settings of another environment than the last one.
-pub(crate) async fn confirm_release(
+/// For `down -v`.
+pub async fn confirm_removal(context: &ProjectContext<'_>, yes: bool) -> Result<()> {
+    confirm(context, "deletes its volumes", yes).await?;
+    confirm_shared(context, &own_volumes(context.project), "deletes", yes).await
+}
+
+/// Those whose fixed `name` is the same in every environment.
+fn own_volumes(project: &Project) -> Vec<DataSource> {
+    let named = project.volumes.iter().filter(|(key, volume)| {
+        !volume.external && volume.name != format!("{}_{key}", project.name)
+    });
+    named
+        .map(|(_, volume)| DataSource::Volume(volume.name.clone()))
+        .collect()
+}
+
+/// Asks if another project, which is protected, has its data in one of `sources`.
+async fn confirm_shared(
     context: &ProjectContext<'_>,
-    up: &Up,
+    sources: &[DataSource],
+    verb: &str,
     yes: bool,
 ) -> Result<()> {
+    let connection = context.connection;
+    if sources.is_empty() || yes || connection.is_scoped() {
+        return Ok(());
+    }
+    let containers = context
+        .host
+        .list_containers(&ContainerFilter::everything())
+        .await?;
+    let volumes = context.host.list_known_volumes().await?;
+    let all = containers
+        .iter()
+        .map(|one| &one.labels)
+        .chain(volumes.iter().map(|one| &one.labels));
+    let mut names = BTreeSet::from_iter(all.filter_map(|all| all.get(labels::PROJECT).cloned()));
+    let copies = record::optional(connection.membership().await?.volume_copies()).await;
+    names.extend(copies.into_iter().flatten().map(|copy| copy.project));
+    for name in names
+        .into_iter()
+        .filter(|name| *name != context.project.name)
+    {
+        let mut other = Project::default();
+        other.name = name;
+        let other = &context.with_project(&other);
+        if let Some(mount) = read(other)
+            .await?
+            .data
+            .mounts
+            .iter()
+            .find(|mount| sources.contains(&mount.source))
+        {
+            confirm(other, &format!("{verb} its data in {mount}"), false).await?;
+        }
+    }
+    Ok(())
+}
+
+/// For a release that discards anonymous volumes, or has the settings of another environment than the last one.
+pub async fn confirm_release(context: &ProjectContext<'_>, up: &Up, yes: bool) -> Result<()> {
     if up.renew_anonymous_volumes {
         confirm(context, "discards its anonymous volumes", yes).await?;
     }
     let (project, record) = (context.project, read(context).await?);
+    if project.has_environments {
+        let mut new = own_volumes(project);
+        let binds = project
+            .services
+            .values()
+            .flat_map(|service| paths::binds(project, service));
+        new.extend(
+            binds
+                .filter(|(_, mount)| !mount.read_only)
+                .map(|(path, _)| DataSource::Path(path.to_owned())),
+        );
+        new.retain(|source| {
+            record
+                .data
+                .mounts
+                .iter()
+                .all(|known| known.source != *source)
+        });
+        confirm_shared(context, &new, "writes to", yes).await?;
+    }
     let selected = project.selected.as_ref().map(|own| &own.name);
     let Some(last) = record
         .environment
