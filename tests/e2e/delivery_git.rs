@@ -37,3 +37,10 @@ fn from_docker_to_git_push_on_three_nodes() {
     let lab = crate::support::lab::Lab::new("git-push");
     super::delivery_docker::run(&lab, &["dockerd", "git_push"], None);
 }
+
+#[test]
+#[ignore = "slow: run `make guides`"]
+fn guards_outlast_failures_and_rollbacks() {
+    host("source_guards");
+    cluster("source_guards");
+}

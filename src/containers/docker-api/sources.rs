@@ -92,25 +92,27 @@ impl Source {
         self.runs.iter().find(|run| run.number == number)
     }
 
-    /// The latest run that came to a verdict about a commit.
+    /// The latest verdict about the branch, or a later replay that has failed. One that succeeds repairs no commit.
     pub fn last_result(&self) -> Option<&Run> {
-        self.runs.iter().rfind(|run| {
-            run.status.is_finished() && run.status != Status::Skipped && run.commit.is_some()
-        })
+        let mut ended = self
+            .runs
+            .iter()
+            .filter(|run| run.status.is_finished() && run.status != Status::Skipped);
+        let replay = ended
+            .clone()
+            .next_back()
+            .filter(|run| run.is_replay() && run.status == Status::Failed);
+        replay.or_else(|| ended.rfind(|run| !run.is_replay() && run.commit.is_some()))
     }
 
     /// The status and the reason, if it needs attention.
     pub fn problem(&self) -> Option<(&'static str, String)> {
         let failed = self.last_result().filter(|run| !run.status.is_good());
-        let describe = |run: &Run| {
-            let commit = run.commit.as_deref().unwrap_or_default();
-            format!("commit {commit:.12} {}", run.message)
-        };
         match (&self.error, failed, &self.webhook_error) {
-            _ if self.paused.is_some() => None,
+            _ if self.paused.is_some() && !failed.is_some_and(Run::is_replay) => None,
             (Some(error), ..) => Some(("Unreachable", error.clone())),
-            (_, Some(run), _) if run.status == Status::Blocked => Some(("Blocked", describe(run))),
-            (_, Some(run), _) => Some(("Failed", describe(run))),
+            (_, Some(run), _) if run.status == Status::Blocked => Some(("Blocked", run.describe())),
+            (_, Some(run), _) => Some(("Failed", run.describe())),
             (.., error) => Some(("No webhook", error.clone()?)),
         }
     }
@@ -120,7 +122,7 @@ impl Source {
         let is_busy = self.runs.iter().any(|run| !run.status.is_finished());
         match (&self.paused, self.problem(), self.last_result()) {
             _ if is_busy => "deploying".into(),
-            (Some(command), ..) => format!("paused by `{command}`"),
+            (Some(command), None, _) => format!("paused by `{command}`"),
             (_, Some((status, reason)), _) => format!("{}: {reason}", status.to_lowercase()),
             (.., None) => "pending".into(),
             _ if self.deployed.is_none() => "replaced by another deployment".into(),
@@ -149,14 +151,18 @@ pub enum Action {
     Sync,
     Rollback,
     Redeploy,
+    Scale,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Request {
     pub action: Action,
-    /// For a rollback or redeployment.
+    /// For the actions that replay one.
     pub revision: Option<u64>,
+    /// A service and its replicas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scale: Option<(String, u64)>,
     /// Added to the source's grants.
     pub grants: BTreeSet<String>,
     /// Moves the project to the cluster.
@@ -206,6 +212,19 @@ pub struct Run {
 }
 
 impl Run {
+    fn is_replay(&self) -> bool {
+        self.request.revision.is_some()
+    }
+
+    /// What it did, once it is finished.
+    pub fn describe(&self) -> String {
+        match (&self.commit, self.request.revision) {
+            (Some(commit), _) => format!("commit {commit:.12} {}", self.message),
+            (_, Some(revision)) => format!("revision {revision} {}", self.message),
+            _ => self.message.clone(),
+        }
+    }
+
     /// Whether `other` is its attempt in progress.
     pub fn is_attempt(&self, other: &Self) -> bool {
         self.status == Status::Running

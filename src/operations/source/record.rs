@@ -53,7 +53,7 @@ impl Record {
         match request.action {
             Action::Sync => (source.paused, self.resumed_at) = (None, latest),
             Action::Rollback => source.paused = Some("rollback".into()),
-            Action::Push | Action::Redeploy => {}
+            Action::Push | Action::Redeploy | Action::Scale => {}
         }
         let number = match source.runs.last() {
             Some(last) if last.status == Status::Queued && last.request == request => {

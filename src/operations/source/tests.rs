@@ -76,6 +76,33 @@ fn a_rollback_pauses_until_a_sync() {
 }
 
 #[test]
+fn a_redeployment_does_not_hide_a_failed_commit() {
+    let record = &mut Record::default();
+    push(record, "b", Status::Failed);
+    for (status, subject) in [
+        (Status::Failed, "commit a"),
+        (Status::Succeeded, "commit b"),
+    ] {
+        let request = Request {
+            action: Action::Redeploy,
+            revision: Some(1),
+            ..Request::default()
+        };
+        record.enqueue(request, 0, Time::default()).unwrap();
+        let run = record.start().unwrap();
+        record.finish(
+            &run,
+            Report {
+                status,
+                commit: Some("a".into()),
+                ..Report::default()
+            },
+        );
+        assert!(record.source.problem().unwrap().1.starts_with(subject));
+    }
+}
+
+#[test]
 fn only_the_last_of_three_attempts_counts() {
     let record = &mut Record::default();
     poll(record, "a");

@@ -132,7 +132,7 @@ impl Sources {
                     .number;
                 let run =
                     control::follow(&*sources, &project, run.unwrap_or(latest), out::line).await?;
-                let verdict = control::verdict(&run).unwrap_or_else(|error| error.to_string());
+                let verdict = run.describe();
                 out::line(&format!("Run {}: {}", run.number, escape::line(&verdict)));
             }
             Self::Inspect { project } => {

@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::id::hex;
 use orc_base::{Context, Error, Id, Result, fs};
 use orc_compose::converge::hook;
+use orc_compose::load::sops;
 use orc_compose::model::Project;
 use orc_compose::model::protection::VERIFY_PREFIX;
 use orc_compose::model::protection::{BACKUP, BackupHooks};
@@ -33,6 +35,8 @@ use crate::target::select;
 
 /// A service without a health check counts as ready before it has read its data.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
+/// This says nothing about the backup.
+const NO_KEY: &str = "has secrets that cannot be decrypted here";
 
 pub struct Verify<'a> {
     pub repository: Repository,
@@ -69,8 +73,9 @@ impl Verify<'_> {
             .and(fs::remove_dir_all(&directory));
         let result =
             result.ok_or_else(|| Error::unavailable("the verification was interrupted"))?;
+        let is_recorded = self.is_recorded && failure != NO_KEY;
         let failure = format!("backup {} {failure}", self.backup.short_id());
-        if self.is_recorded {
+        if is_recorded {
             series::update(connection, &self.backup.subject, |stored| match result {
                 Ok(()) => {
                     (stored.verification.succeeded, stored.verification.error) =
@@ -146,7 +151,13 @@ impl Verify<'_> {
             verifies_within: Some(self.timeout),
             options: self.options,
         };
-        restore.run(connection, &session).await?;
+        if let Err(error) = restore.run(connection, &session).await {
+            if matches!(&session.manifest.scope, Scope::Project(definition) if lacks_key(definition))
+            {
+                *failure = NO_KEY;
+            }
+            return Err(error);
+        }
         drop(session);
         if hooks.is_empty()
             && context
@@ -271,4 +282,20 @@ async fn remove_copy(context: &ProjectContext<'_>) -> Result<()> {
         host.remove_volume(&volume.name, false).await?;
     }
     Ok(())
+}
+
+fn lacks_key(definition: &ProjectDefinition) -> bool {
+    let sections = ["secrets", "configs"]
+        .into_iter()
+        .filter_map(|name| definition.compose[name].as_object());
+    let encrypted = sections
+        .flatten()
+        .filter(|(_, source)| source["x-orc-sops"] == true);
+    let mut files = encrypted
+        .filter_map(|(_, source)| definition.files.get_key_value(source["file"].as_str()?));
+    files.any(|(path, file)| {
+        BASE64_STANDARD
+            .decode(&file.base64)
+            .is_ok_and(|content| sops::plaintext(path.as_ref(), content).is_err())
+    })
 }

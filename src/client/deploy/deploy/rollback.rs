@@ -128,6 +128,7 @@ async fn unless_from_source(
         let request = Request {
             action,
             revision: Some(revision.number),
+            scale: up.scale.clone().pop_first(),
             allow_empty_volumes: up.allow_empty_volumes,
             ..Request::default()
         };
@@ -145,7 +146,7 @@ async fn unless_from_source(
 
 /// Scales a service as it runs, for a client that does not have the project's files.
 pub async fn scale(context: &ProjectContext<'_>, service: &str, replicas: u64) -> Result<()> {
-    let _lock = context.lock().await?;
+    let lock = context.lock().await?;
     let state = RecordedState::open(context, context.observe().await?).await?;
     let revision = state
         .record
@@ -163,6 +164,10 @@ pub async fn scale(context: &ProjectContext<'_>, service: &str, replicas: u64) -
         no_deps: true,
         recreate: Recreate::Never,
         ..Up::default()
+    };
+    let Some(_lock) = unless_from_source(context, lock, Action::Scale, &revision, &up).await?
+    else {
+        return Ok(());
     };
     apply_revision(
         context,
@@ -250,10 +255,11 @@ async fn apply_revision(
         ..intent
     };
     let has_definition = up.rollback && !context.options.dry_run && intent.is_deployable_file();
+    let was_down = state.running.services.is_empty();
     state.execute(context, &up, &plan, intent, verb).await?;
     context.finish(&goal).await?;
     if has_definition {
-        settings::after_rollback(context).await?;
+        settings::after_rollback(context, was_down).await?;
     }
     if up.wait && !context.options.dry_run {
         routes::check_certificates(context)

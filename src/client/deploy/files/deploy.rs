@@ -124,6 +124,7 @@ pub(crate) async fn warn_about_unsent_changes(
     let project = context.project;
     let named = match goal {
         _ if project.relative_binds.is_empty() && project.configs.is_empty() => return,
+        _ if orc_docker_api::sources::is_in_checkout(&project.working_dir) => return,
         Goal::Start(options) => &options.services,
         Goal::Restart(options) => &options.services,
         _ => return,

@@ -425,9 +425,24 @@ async fn with_older_file(context: &ProjectContext<'_>) -> Result<Option<Policy>>
     Ok(policy)
 }
 
-pub(crate) async fn after_rollback(context: &ProjectContext<'_>) -> Result<()> {
+/// `down` has removed the policy of a project that `was_down`.
+pub(crate) async fn after_rollback(context: &ProjectContext<'_>, was_down: bool) -> Result<()> {
     match with_older_file(context).await? {
         Some(policy) => register(context, policy).await,
+        None if was_down && read(context.project)?.is_some() => {
+            let scheduled = async {
+                Protection::prepare(context)
+                    .await?
+                    .apply_after_failure(context)
+                    .await
+            };
+            if let Err(error) = scheduled.await {
+                out::warning(&format!(
+                    "backups are not scheduled until the next `up`: {error}"
+                ));
+            }
+            Ok(())
+        }
         None => Ok(()),
     }
 }

@@ -57,11 +57,7 @@ pub async fn follow(
 
 /// What a finished run did, as an error unless it is good.
 pub fn verdict(run: &Run) -> Result<String> {
-    let text = match (&run.commit, run.request.revision) {
-        (Some(commit), _) => format!("commit {commit:.12} {}", run.message),
-        (_, Some(revision)) => format!("revision {revision} {}", run.message),
-        _ => run.message.clone(),
-    };
+    let text = run.describe();
     if run.status.is_good() {
         Ok(text)
     } else {

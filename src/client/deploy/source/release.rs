@@ -194,6 +194,24 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             ));
         }
         *phase = Phase::Build;
+        let mut observed = context.observe().await?;
+        // A handover builds for the cluster's nodes.
+        if !moves {
+            (options, observed) = up::refresh(&context, options, observed, "up").await?;
+            options.build = BuildPolicy::Missing;
+        }
+        // Whoever pushes or syncs does not read the warnings of `up` in time.
+        let data = inventory::read(&context, &observed).await?;
+        let hazards = match guard::check(&context, &options, &data, &observed).await {
+            Err(error) if error.kind() == orc_base::Kind::Conflict => vec![error.to_string()],
+            hazards => hazards?,
+        };
+        if !hazards.is_empty() && !request.allow_empty_volumes {
+            out::warnings(&hazards);
+            return blocked(format!(
+                "would leave data behind: see `orc source logs {name}`, and confirm with `orc source sync {name} --allow-empty-volumes`"
+            ));
+        }
         if moves {
             context.target = select::open_at(
                 context.connection,
@@ -203,32 +221,6 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             )
             .await?
             .target;
-        } else {
-            let observed;
-            (options, observed) =
-                up::refresh(&context, options, context.observe().await?, "up").await?;
-            options.build = BuildPolicy::Missing;
-            let hazards = guard::check(
-                &context,
-                &options,
-                &inventory::read(&context, &observed).await?,
-                &observed,
-            )
-            .await;
-            let flag = match hazards {
-                Err(error) if error.kind() == orc_base::Kind::Conflict => {
-                    Some((vec![error.to_string()], " --allow-empty-volumes"))
-                }
-                // Nobody would read the warnings of `up`.
-                hazards => Some((hazards?, ""))
-                    .filter(|(all, _)| request.action == Action::Push && !all.is_empty()),
-            };
-            if let Some((hazards, flag)) = flag {
-                out::warnings(&hazards);
-                return blocked(format!(
-                    "would leave data behind: see `orc source logs {name}`, and confirm with `orc source sync {name}{flag}`"
-                ));
-            }
         }
         *phase = Phase::Deploy;
         let outcome = Box::pin(commands::up(
@@ -291,17 +283,22 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         Some(is_same && (request.action == Action::Push || is_intact && !pulls))
     }
 
-    /// A revision has no secrets, so they come from its commit, or else from the deployed one.
-    async fn checkout_of(&self, revision: &Revision) -> Project {
-        let deployed = self.checkout.job.source.deployed.as_ref();
+    /// A revision has no secrets, so they come from its newest commit, or else from the deployed one.
+    fn commits<'r>(&'r self, revision: &'r Revision) -> impl Iterator<Item = &'r String> {
+        let deployed = self.checkout.job.source.deployed.iter();
         let own = deployed
-            .filter(|deployed| deployed.revision == revision.number)
-            .map(|deployed| &deployed.commit);
-        let commits = own
-            .into_iter()
+            .clone()
+            .filter(|deployed| deployed.revision == revision.number);
+        own.map(|own| &own.commit)
             .chain(&revision.commit)
-            .chain(deployed.map(|deployed| &deployed.commit));
-        for commit in commits.filter(|_| is_in_checkout(&revision.working_dir)) {
+            .chain(deployed.map(|deployed| &deployed.commit))
+    }
+
+    async fn checkout_of(&self, revision: &Revision) -> Project {
+        for commit in self
+            .commits(revision)
+            .filter(|_| is_in_checkout(&revision.working_dir))
+        {
             match self.load(commit).await {
                 Ok(project) => return project,
                 Err(error) => out::warning(&format!(
@@ -311,6 +308,11 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         }
         let mut project = self.context.project.clone();
         project.working_dir.clone_from(&revision.working_dir);
+        // A user deployed it, and has probably given the source the same variables.
+        if let Ok(failed) = self.checkout.load("") {
+            (project.environment, project.selected) =
+                (failed.project.environment, failed.project.selected);
+        }
         project
     }
 
@@ -339,16 +341,29 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             allow_empty_volumes: request.allow_empty_volumes,
             ..Up::default()
         };
+        // Only the restore after a failure returns to what ran a moment ago.
+        if request.revision.is_some() {
+            let missing = self.checkout.missing_grants(context).await?;
+            if !missing.is_empty() {
+                return Ok(Report::new(
+                    Status::Blocked,
+                    format!(
+                        "needs access to the host that the source no longer has: {}",
+                        allow_flags(&missing)
+                    ),
+                ));
+            }
+        }
         *phase = Phase::Deploy;
-        if request.action == Action::Redeploy {
+        if let Some((service, replicas)) = &request.scale {
+            Box::pin(rollback::scale(context, service, *replicas)).await?;
+        } else if request.action == Action::Redeploy {
             Box::pin(rollback::redeploy(context, options)).await?;
         } else {
             Box::pin(rollback::roll_back(context, Some(revision.number), options)).await?;
         }
-        let (commit, revision) = (
-            revision.commit.clone().or(project.commit.clone()),
-            latest(context).await?,
-        );
+        let commit = self.commits(revision).next().cloned();
+        let revision = latest(context).await?;
         Ok(Report {
             deployed: commit.clone().map(|commit| Deployed {
                 commit,

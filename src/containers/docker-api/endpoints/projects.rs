@@ -65,7 +65,7 @@ endpoints! {
     fn image_blobs() -> Blobs as json;
 
     POST "/orc/v1/images/save" (Admin, Json)
-    fn save_image_without([required text "name"] name: &str, [json] present: Blobs) -> Stream<Bytes> as tar;
+    fn save_image_without([required text "reference"] name: &str, [json] present: Blobs) -> Stream<Bytes> as tar;
 }
 
 endpoints! {

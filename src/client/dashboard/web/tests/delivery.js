@@ -60,6 +60,12 @@ test("a redeployment applies a moved tag", async () => {
   await shows(page, /^Newer tags: 1.1/);
 });
 
+test("a service with encrypted secrets is scaled", async () => {
+  const body = JSON.stringify({ on: "project", name: "shop", verb: "scale", service: "web", replicas: 2 });
+  assert.equal((await ui.api("actions", { method: "POST", body })).status, 200);
+  assert.equal(sh("orc exec shop-web-2 cat /run/secrets/sealed"), "first");
+});
+
 test("a backup is made and verified", async () => {
   await link(page, "Backups").click();
   const [, id] = /created backup (\w+)$/.exec(await click("Back up", "project shop", { confirms: false }));

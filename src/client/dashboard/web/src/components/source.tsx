@@ -86,7 +86,7 @@ export function Source({ name }: { name: string }): VNode {
               verb="Sync"
               subject={subject}
               action={{ on: "project", name, verb: "sync" }}
-              warning="The branch's current commit is deployed, also if it was rolled back or would leave data behind."
+              warning="The branch's current commit is deployed, also if it was rolled back."
             />
             {!source.paused && (
               <Action verb="Pause" subject={subject} action={{ on: "project", name, verb: "pause" }} />
