@@ -44,3 +44,9 @@ fn guards_outlast_failures_and_rollbacks() {
     host("source_guards");
     cluster("source_guards");
 }
+
+#[test]
+#[ignore = "slow: run `make guides`"]
+fn a_running_project_gets_a_source() {
+    host("source_adoption");
+}

@@ -278,11 +278,13 @@ impl Needs<'_> {
                 "leads out of the repository: mount an absolute path instead",
             );
         }
-        let mut all = project
+        let all = project
             .services
             .values()
             .flat_map(|service| paths::binds(project, service));
-        let is_data = all.any(|(other, mount)| !mount.read_only && path.starts_with(other));
+        let writable = all.filter(|(other, mount)| !mount.read_only && path.starts_with(other));
+        let outermost = writable.map(|(other, _)| other).min();
+        let is_data = outermost.is_some();
         if project.services.contains_key(&service.name)
             && files.stat(path) == PathKind::Missing
             && !(is_data && crate::creates_source(mount))
@@ -290,9 +292,11 @@ impl Needs<'_> {
             self.refuse(path, "is not in the commit: commit it, add it with `--with-file`, or mount an absolute path");
         }
         // Data that an earlier deployment left in a directory of the host stays there. What is around or below it is not its own.
-        if let Some(on_host) = data
-            .path_of(project, path)
-            .filter(|on_host| is_data && on_host != path)
+        let on_host = outermost.and_then(|outer| {
+            let base = data.path_of(project, outer)?;
+            Some(files::join(&base, &files::relative(outer, path)))
+        });
+        if let Some(on_host) = on_host.filter(|on_host| on_host != path)
             && data
                 .mounts
                 .iter()

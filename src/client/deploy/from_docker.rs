@@ -63,8 +63,10 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
     survey.keep_scale(context.project, up);
     let project = providers::resolve_variables(context, up, "up").await?;
     let context = &context.with_project(&project);
+    let pull = survey.pull_policy(context.project);
     let mut release = Up {
         wait: up.start,
+        pull: up.pull.or(pull),
         ..up.clone()
     };
     let (mut undo, moves) = match resumed {
@@ -112,6 +114,7 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
             copy::create_volumes(context, &moves).await?;
             failpoint("from-docker", "prepared");
             release = handover::validate(context, release.clone(), None).await?.0;
+            release.pull = pull;
             advance(context, &mut undo, Stage::Copying).await?;
             originals::stop(docker, &mut undo, release.timeout).await?;
             failpoint("from-docker", "stopped");
@@ -143,11 +146,9 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
         let error = Some(Error::new(cause.kind(), format!("{cause}\n{state}")));
         return Err(Failure { code, error });
     }
-    out::note(
-        "Docker keeps its stopped containers and its copy of the data, until you run `docker compose down --volumes`",
-    );
+    out::note("Docker keeps its stopped containers and its data");
     (up.recreate, up.recreate_dependencies) = Default::default();
-    (up.build, up.pull, up.rerun_completed) = (release.build, None, false);
+    (up.build, up.pull, up.rerun_completed) = (release.build, pull, false);
     or_interrupted(async { Ok(up::conclude(context, up, began).await.map(|()| OK)?) }).await
 }
 

@@ -279,6 +279,8 @@ pub struct Report {
     pub project: String,
     pub missing_grants: BTreeSet<String>,
     pub unset_variables: Vec<String>,
+    /// They run under the project's name, and the commit lacks them.
+    pub orphans: Vec<String>,
     pub known_hosts: Option<String>,
 }
 

@@ -197,6 +197,13 @@ async fn confirm(found: &Report, yes: bool) -> Result<()> {
     if !lines.is_empty() {
         lines.push("Set variables with `--env`, or add a file with `--with-file .env`.".into());
     }
+    if !found.orphans.is_empty() {
+        lines.push(format!(
+            "Project {} already runs here, and would lose its services {}. If that is another project, choose a name with `-p`.",
+            found.project,
+            found.orphans.join(", ")
+        ));
+    }
     if !found.missing_grants.is_empty() {
         lines.push(format!(
             "Whoever can push to the branch gets this access to the host: {}",

@@ -210,6 +210,13 @@ pub struct Service {
 }
 
 impl Service {
+    /// Whether its `pull_policy` can replace an image that is present.
+    pub fn pulls_again(&self) -> bool {
+        self.pull_policy.as_deref().is_some_and(|policy| {
+            !["missing", "if_not_present", "never", "build"].contains(&policy)
+        })
+    }
+
     /// The value of [`orc_identity::LABEL`] on its containers. The loader has checked the settings.
     pub fn identity_label(&self) -> Option<String> {
         let settings = self

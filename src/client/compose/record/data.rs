@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::load::files;
 use crate::model::Project;
 use crate::model::service::{Service, ServiceVolume};
+use crate::record::paths;
 use crate::state::replicas::Replicas;
 
 /// Of the copies of one project path that other checkouts have left behind.
@@ -128,6 +129,14 @@ impl Inventory {
                 .find(|known| known.source == mount.source)
             {
                 mount.project_path = known.project_path.clone().or(mount.project_path.take());
+            } else if let DataSource::Path(path) = &mount.source
+                && mount
+                    .project_path
+                    .as_ref()
+                    .is_some_and(|own| own.starts_with("../"))
+                && let Some(derived) = self.mounts.iter().find_map(|known| known.name_for(path))
+            {
+                mount.project_path = Some(derived);
             }
         }
         for mut known in std::mem::take(&mut self.mounts) {
@@ -258,7 +267,10 @@ impl Inventory {
                 {
                     return Some(source.clone());
                 }
-                (known.starts_with(&project.working_dir) && overlaps(&known, path))
+                // What is above the checkout would stand in for all of its paths.
+                let is_above =
+                    known != project.working_dir && project.working_dir.starts_with(&known);
+                (!is_above && overlaps(&known, path))
                     .then(|| files::join(source, &files::relative(&known, path)))
             })
     }
@@ -299,6 +311,16 @@ impl DataMount {
             }
             _ => None,
         }
+    }
+
+    /// The project path of a directory that is above or below this mount's.
+    fn name_for(&self, path: &Path) -> Option<String> {
+        let (relative, source) = self.local_path().filter(|(own, _)| !own.ends_with(".."))?;
+        if let Ok(rest) = path.strip_prefix(source) {
+            return Some(paths::join(relative, rest));
+        }
+        let rest = format!("/{}", os::to_slash(source.strip_prefix(path).ok()?));
+        relative.strip_suffix(&rest).map(str::to_owned)
     }
 
     /// The volume, or the exact path that is mounted.

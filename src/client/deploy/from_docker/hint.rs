@@ -1,16 +1,17 @@
-//! Warns when a plain `up` is about to create empty volumes whose data is in Docker.
+//! Notices when a plain `up` is about to start without the data that Docker has, or on data that Docker still uses.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use orc_base::{Result, os};
+use orc_base::{Error, Result, os};
 use orc_commands::remote::dockerd;
 use orc_compose::plan::Up;
 use orc_compose::record::paths;
 use orc_compose::state::labels;
 use orc_compose::state::observe::Observed;
 use orc_docker_api::dockerd::Source;
+use orc_host::volume::is_data_path;
 use orc_terminal::out;
 
 use crate::data::inventory;
@@ -22,37 +23,76 @@ use crate::target::location::Location;
 /// How long a dockerd that hangs may delay `up`.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The data that Docker has for the volumes which `up` would create.
-pub(crate) async fn find(
+#[derive(Default)]
+pub(crate) struct Found {
+    /// What Docker has for the volumes which `up` would create.
+    data: BTreeSet<String>,
+    /// Docker's name for the project, if that is another.
+    name: Option<String>,
+    /// The same service in Docker, and the directory that both would write to.
+    writer: Option<(String, String)>,
+    /// A takeover would have to replace it.
+    has_own_data: bool,
+}
+
+impl Found {
+    pub(crate) fn data(&self) -> Option<String> {
+        (!self.data.is_empty()).then(|| Vec::from_iter(self.data.clone()).join(", "))
+    }
+
+    /// A database's lock file does not work between two PID namespaces.
+    pub(crate) fn check_writer(&self) -> Result<()> {
+        Error::all(self.writer.iter().map(|(container, path)| {
+            Error::conflict(format!(
+                "Docker's container {container} is running on {path}: stop it, or take the project over with `{}`",
+                self.command()
+            ))
+        }))
+    }
+
+    fn command(&self) -> String {
+        let name = self.name.iter().map(|name| format!(" -p {name}"));
+        format!("orc up{} --from-docker", String::from_iter(name))
+    }
+}
+
+pub(crate) async fn find(context: &ProjectContext<'_>, up: &Up, observed: &Observed) -> Found {
+    let found = tokio::time::timeout(TIMEOUT, left_in_docker(context, up, observed)).await;
+    let mut found = found.ok().and_then(Result::ok).unwrap_or_default();
+    found.data.retain(|_| !up.allow_empty_volumes);
+    found
+}
+
+pub(crate) async fn check(
     context: &ProjectContext<'_>,
     up: &Up,
     observed: &Observed,
-) -> Option<String> {
-    if up.allow_empty_volumes {
-        return None;
-    }
-    let found = tokio::time::timeout(TIMEOUT, left_in_docker(context, up, observed))
-        .await
-        .ok()?
-        .ok()?;
-    (!found.is_empty()).then(|| Vec::from_iter(found).join(", "))
-}
-
-pub(crate) async fn warn(context: &ProjectContext<'_>, up: &Up, observed: &Observed) {
-    if let Some(found) = find(context, up, observed).await {
+) -> Result<()> {
+    let found = find(context, up, observed).await;
+    found.check_writer()?;
+    if let Some(data) = found.data() {
+        let advice = if found.has_own_data {
+            "if you need that, copy it with `orc volume import`".to_owned()
+        } else {
+            format!(
+                "to take that over, delete orc's data with `orc down --volumes`, and run `{}`",
+                found.command()
+            )
+        };
         out::warning(&format!(
-            "project {} starts with empty volumes, although Docker has data for it ({found}): to take that over, delete orc's data with `orc down --volumes`, and run `orc up --from-docker`",
+            "project {} starts with empty volumes, although Docker has data for it ({data}): {advice}",
             context.project.name
         ));
     }
+    Ok(())
 }
 
 async fn left_in_docker(
     context: &ProjectContext<'_>,
     up: &Up,
     observed: &Observed,
-) -> Result<BTreeSet<String>> {
-    let (project, mut found) = (context.project, BTreeSet::new());
+) -> Result<Found> {
+    let (project, mut found) = (context.project, Found::default());
     let Some(endpoint) = context.connection.local_dockerd() else {
         return Ok(found);
     };
@@ -98,52 +138,72 @@ async fn left_in_docker(
         return Ok(found);
     }
     let docker = dockerd::connect(&endpoint).await?;
+    let mut own = BTreeSet::from_iter(
+        context
+            .host
+            .list_known_volumes()
+            .await?
+            .into_iter()
+            .map(|volume| volume.name),
+    );
     if context.target.location() == Location::Cluster {
-        let (local, copies) = (
-            context.host.list_known_volumes().await?,
-            cluster_volumes(context).await?,
-        );
-        named.retain(|name| {
-            local.iter().all(|volume| volume.name != **name)
-                && copies.iter().all(|copy| copy.name != **name)
-        });
+        let copies = cluster_volumes(context).await?;
+        own.extend(copies.into_iter().map(|copy| copy.name));
     }
-    let containers = docker
-        .containers(Some(&format!("{}={}", labels::PROJECT, project.name)))
-        .await?;
     let data = inventory::read(context, observed).await?;
+    found.has_own_data = !data.mounts.is_empty() || !data.anonymous.is_empty();
+    let labelled =
+        async |key: &str, value: &str| docker.containers(Some(&format!("{key}={value}"))).await;
+    let mut containers = labelled(labels::PROJECT, &project.name).await?;
+    // Dokploy and Coolify generate the name. An environment has its own on purpose.
+    if containers.is_empty() && project.selected.is_none() && !found.has_own_data {
+        containers = labelled(labels::WORKING_DIR, &os::to_slash(&project.working_dir)).await?;
+        found.name = containers
+            .first()
+            .map(|first| label(first, labels::PROJECT).to_owned());
+    }
+    containers.retain(|one| belongs_to(one, found.name.as_ref().unwrap_or(&project.name)));
+    let real = |path: &Path| os::canonicalize(path).unwrap_or(path.into());
     for (service, path, target) in binds {
         let is_known = path.is_file() || data.mounts.iter().any(|known| known.target == *target);
-        let own = containers
+        for container in containers
             .iter()
-            .filter(|container| !is_known && label(container, labels::SERVICE) == service);
-        for mount in own
-            .flat_map(|container| &container.mounts)
-            .filter(|mount| mount.target == *target)
+            .filter(|container| label(container, labels::SERVICE) == service)
         {
-            if let Source::Path(old) = &mount.source
-                && os::canonicalize(Path::new(old)).unwrap_or(old.into())
-                    != os::canonicalize(path).unwrap_or(path.into())
-            {
-                found.insert(old.clone());
+            let mounts = container.mounts.iter();
+            for mount in mounts.filter(|mount| mount.target == *target) {
+                let Source::Path(old) = &mount.source else {
+                    continue;
+                };
+                if real(old.as_ref()) != real(path) {
+                    found.data.extend((!is_known).then(|| old.clone()));
+                } else if container.is_running
+                    && mount.is_writable
+                    && path.is_dir()
+                    && is_data_path(path)
+                    && !project.working_dir.starts_with(path)
+                {
+                    found.writer = Some((container.name.clone(), old.clone()));
+                }
             }
         }
     }
+    // A takeover keeps the names of volumes.
     for volume in docker.volumes().await? {
-        if volume.owns_data() && named.contains(&volume.name) {
-            found.insert(format!("volume {}", volume.name));
+        if !volume.owns_data() || own.contains(&volume.name) {
+            continue;
         }
-        let source = Source::Volume(volume.name);
-        for container in containers
+        let source = Source::Volume(volume.name.clone());
+        let user = containers
             .iter()
-            .filter(|container| volume.anonymous && belongs_to(container, &project.name))
-        {
-            let service = label(container, labels::SERVICE);
-            if with_anonymous.contains(service)
-                && container.mounts.iter().any(|mount| mount.source == source)
-            {
-                found.insert(format!("anonymous volumes of service {service}"));
-            }
+            .find(|container| container.mounts.iter().any(|mount| mount.source == source));
+        let service = user.map(|user| label(user, labels::SERVICE));
+        if volume.anonymous {
+            let service = service.filter(|name| with_anonymous.contains(name));
+            let text = service.map(|name| format!("anonymous volumes of service {name}"));
+            found.data.extend(text);
+        } else if named.contains(&volume.name) || found.name.is_some() && user.is_some() {
+            found.data.insert(format!("volume {}", volume.name));
         }
     }
     Ok(found)

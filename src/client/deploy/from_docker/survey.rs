@@ -6,11 +6,11 @@ use std::path::Path;
 use orc_base::{Error, Result, os};
 use orc_compose::lower;
 use orc_compose::model::Project;
-use orc_compose::model::service::Service;
-use orc_compose::plan::Up;
+use orc_compose::model::service::{Service, ServiceVolume};
+use orc_compose::plan::{PullPolicy, Up};
 use orc_compose::state::labels;
 use orc_compose::state::replicas::{Replica, Replicas, merge};
-use orc_docker_api::dockerd::{Container, Dockerd, Image, Info, Mount, Network, Source};
+use orc_docker_api::dockerd::{Container, Dockerd, Image, Info, Network, Source};
 use orc_host::image::platform::architecture;
 use orc_host::volume::project_files::PathKind;
 use orc_host::volume::{Volume, VolumeSpec, is_data_path};
@@ -134,9 +134,9 @@ impl Survey {
         {
             let name = service.image_name(&project.name);
             // The tag may have moved to a version that the data is not meant for.
-            let running = this.replicas(service).find(|found| {
-                service.image.is_none() || normalize(&found.image) == normalize(&name)
-            });
+            let running = this
+                .users(service, &name)
+                .min_by_key(|found| !found.is_running);
             let running = running.map(|found| (name.as_str(), found.image_id.clone()));
             let tags = service
                 .additional_images()
@@ -176,6 +176,28 @@ impl Survey {
         self.containers
             .iter()
             .filter(|found| label(found, labels::SERVICE) == service.name && !is_one_off(found))
+    }
+
+    /// The containers that were created from the image `name` of a service.
+    fn users(&self, service: &Service, name: &str) -> impl Iterator<Item = &Container> {
+        self.containers.iter().filter(move |found| {
+            let is_same = match service.image {
+                Some(_) => normalize(&found.image) == normalize(name),
+                None => label(found, labels::SERVICE) == service.name,
+            };
+            is_same && !is_one_off(found)
+        })
+    }
+
+    /// Overrides a `pull_policy` that would replace the versions that Docker runs.
+    pub(super) fn pull_policy(&self, project: &Project) -> Option<PullPolicy> {
+        let mut services = project.services.values();
+        services
+            .any(|service| {
+                service.pulls_again()
+                    && self.images.contains_key(&service.image_name(&project.name))
+            })
+            .then_some(PullPolicy::Missing)
     }
 
     pub(super) fn volume(&self, name: &str) -> Option<&Volume> {
@@ -260,15 +282,34 @@ impl Survey {
             )
         });
         crate::handover::check_scope(project, up, running)?;
+        for service in project.services.values() {
+            let name = service.image_name(&project.name);
+            let running = self.users(service, &name).filter(|found| found.is_running);
+            if BTreeSet::from_iter(running.map(|found| &found.image_id)).len() > 1 {
+                problems.insert(format!("Docker's containers run different versions of image {name}: update them there first, or give each service the tag of its version"));
+            }
+        }
+        moves.warnings.extend(self.neighbours());
         for other in &self.others {
             let name = &other.name;
             for (volume, new) in &moves.volumes {
-                let writes =
-                    |mount: &Mount| mount.is_writable && Some(&mount.source) == new.source.as_ref();
-                if other.is_running && other.mounts.iter().any(writes) {
-                    problems.insert(format!(
+                let shared = other.mounts.iter().filter(|mount| {
+                    other.is_running
+                        && match (&mount.source, &new.source) {
+                            (Source::Path(inner), Some(Source::Path(outer))) => {
+                                Path::new(inner).starts_with(outer)
+                            }
+                            (source, copied) => Some(source) == copied.as_ref(),
+                        }
+                });
+                match shared.map(|mount| mount.is_writable).max() {
+                    Some(true) => _ = problems.insert(format!(
                         "Docker's container {name} also writes to volume {volume}: stop it first"
-                    ));
+                    )),
+                    Some(false) => moves.warnings.push(format!(
+                        "Docker's container {name} keeps reading Docker's copy of volume {volume}"
+                    )),
+                    None => {}
                 }
             }
             for network in self
@@ -284,6 +325,23 @@ impl Survey {
         Ok(moves)
     }
 
+    /// Warnings about the containers that share a network with the project, such as a reverse proxy.
+    fn neighbours(&self) -> impl Iterator<Item = String> {
+        let networks = self.containers.iter().flat_map(|one| one.endpoints.keys());
+        let networks = networks.filter(|name| !["bridge", "host", "none"].contains(&name.as_str()));
+        BTreeSet::from_iter(networks)
+            .into_iter()
+            .filter_map(|network| {
+                let others = self.others.iter();
+                let others =
+                    others.filter(|one| one.is_running && one.endpoints.contains_key(network));
+                let names = Vec::from_iter(others.map(|one| one.name.as_str())).join(", ");
+                (!names.is_empty()).then(|| format!(
+                "the project leaves Docker's network {network}, and loses its connection to {names}"
+            ))
+            })
+    }
+
     fn add_mounts(&self, project: &Project, container: &Container, moves: &mut Moves) {
         let key = label(container, labels::SERVICE);
         let mut volumes = BTreeMap::new();
@@ -295,8 +353,21 @@ impl Survey {
                 .find(|new| Path::new(&new.target) == Path::new(target));
             let new_source = declared.and_then(|new| new.source.as_deref());
             let new_path = new_source.filter(|_| declared.is_some_and(|new| new.kind == "bind"));
+            let is_kept = |name: &String| {
+                let names = |new: &ServiceVolume| {
+                    let volume = new.source.as_ref().and_then(|key| project.volumes.get(key));
+                    volume.is_some_and(|volume| volume.name == *name)
+                };
+                match declared {
+                    Some(new) if new_source.is_some() => names(new),
+                    _ => {
+                        container.has_volumes_from
+                            || service.is_none_or(|service| service.volumes.iter().any(names))
+                    }
+                }
+            };
             match (&mount.source, new_path) {
-                (Source::Volume(name), _) if moves.volumes.contains_key(name) => {}
+                (Source::Volume(name), _) if moves.volumes.contains_key(name) && is_kept(name) => {}
                 (Source::Volume(name), _)
                     if service.is_some()
                         && new_source.is_none()
@@ -322,9 +393,9 @@ impl Survey {
                 (Source::Path(_), None) if container.has_volumes_from => {}
                 (Source::Volume(name) | Source::Path(name), _) => {
                     let text = format!(
-                        "service {key}: the data of {target} is left behind in Docker, because the Compose file does not mount {name} there"
+                        "service {key}: the data of {target} is left behind, because the Compose file does not mount {name} there"
                     );
-                    if declared.is_some() {
+                    if service.is_some() {
                         moves.losses.insert(text);
                     } else {
                         moves.warnings.push(text);
@@ -370,11 +441,22 @@ impl Survey {
                 },
             );
         } else if !project.relative_binds.contains(path) || is_root && !path.is_file() {
-            moves.paths.insert((old.to_owned(), new.to_owned()));
-        } else if is_root && (!is_same_path || is_database(path)) {
-            moves.warnings.push(format!(
-                "Docker's file {old} is not copied: services get {new} from this checkout"
-            ));
+            if self.is_same_host {
+                moves.losses.insert(format!(
+                    "services would get {new} instead of Docker's {old}"
+                ));
+            } else {
+                moves.paths.insert((old.to_owned(), new.to_owned()));
+            }
+        } else if is_root {
+            let text = format!(
+                "Docker's file {old} is not copied, so services get {new} from this checkout"
+            );
+            if is_database(path) {
+                moves.losses.insert(text);
+            } else if !is_same_path {
+                moves.warnings.push(text);
+            }
         }
     }
 }

@@ -139,6 +139,56 @@ fn data_that_would_be_missed_is_reported() {
 }
 
 #[test]
+fn other_data_at_a_mount_is_a_loss() {
+    for (old, mounts, volumes, losses) in [
+        ("shop_db", "'db:/data'", "db: {}", 0),
+        ("shop_db", "'db:/moved'", "db: {}", 0),
+        ("shop_db", "'./data:/data', 'db:/other'", "db: {}", 1),
+        ("shop_db", "'new:/data', 'db:/other'", "db: {}, new: {}", 1),
+        ("shop_db", "", "db: {}", 1),
+        ("shop_db", "", "", 1),
+        ("/mnt/live", "", "", 1),
+        ("/mnt/live", "'/mnt/test:/data'", "", 1),
+    ] {
+        let survey = survey(vec![container("db", "1", old)]);
+        let moves = survey.moves(&project(mounts, volumes), &Up::default());
+        assert_eq!(moves.unwrap().losses.len(), losses, "{old} {mounts}");
+    }
+}
+
+#[test]
+fn one_tag_cannot_stand_for_two_versions() {
+    let containers = [("db", "15"), ("copy", "16")].map(|(service, version)| Container {
+        image: "db".into(),
+        image_id: version.into(),
+        ..container(service, "1", "a")
+    });
+    let moves = survey(containers.into()).moves(&project("/data", ""), &Up::default());
+    let error = moves.unwrap_err().to_string();
+    assert!(error.contains("different versions of image db"), "{error}");
+}
+
+#[test]
+fn neighbours_in_docker_are_named() {
+    let [own, mut proxy] = ["db", "proxy"].map(|name| Container {
+        name: name.into(),
+        endpoints: [("edge".into(), Default::default())].into(),
+        ..container(name, "1", "shop_db")
+    });
+    proxy.mounts[0].is_writable = false;
+    let mut survey = survey(vec![own]);
+    survey.others.push(proxy);
+    let moves = survey.moves(&project("'db:/data'", "db: {}"), &Up::default());
+    assert_eq!(
+        moves.unwrap().warnings,
+        [
+            "the project leaves Docker's network edge, and loses its connection to proxy",
+            "Docker's container proxy keeps reading Docker's copy of volume shop_db"
+        ]
+    );
+}
+
+#[test]
 fn dependencies_start_first_and_a_cycle_last() {
     let containers = [
         ("web", "db:service_healthy:false,gone"),

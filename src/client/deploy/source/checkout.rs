@@ -8,24 +8,20 @@ use orc_base::{Context, Error, Result, fs, os};
 use orc_compose::grants::{self, Surroundings};
 use orc_compose::load::files::{self, Files, LocalFiles, PathKind};
 use orc_compose::load::{self, LoadOptions, Loaded};
-use orc_compose::model::Project;
-use orc_compose::output::render::{self, Format};
 use orc_compose::stack::objects::stack_of;
 use orc_compose::state::labels;
 use orc_docker_api::sources::{CHECKOUT_DIR, Job};
-use orc_notation::digest::Digest;
 use orc_notation::git::Repository;
 
 use crate::data::inventory;
 use crate::deploy::execute::ProjectContext;
-use crate::protection::settings;
 use crate::target::location::Location;
 
 pub struct Checkout<'a> {
     pub job: &'a Job,
     pub repository: Repository,
     /// The parent of `tree`, so that a project can keep data in `../files`.
-    root: PathBuf,
+    pub(super) root: PathBuf,
     /// Named as by `git clone`, which gives the project its default name.
     pub tree: PathBuf,
 }
@@ -92,7 +88,7 @@ impl<'a> Checkout<'a> {
         self.job.source.settings.grants.contains(grant)
     }
 
-    fn check_file(&self, path: &Path) -> Result<()> {
+    pub(super) fn check_file(&self, path: &Path) -> Result<()> {
         match grants::for_file(&LocalFiles, &self.root, path)
             .filter(|grant| !self.is_granted(grant))
         {
@@ -204,48 +200,6 @@ impl<'a> Checkout<'a> {
         let mut needed = grants::needed(context.project, &around)?;
         needed.retain(|grant| !self.is_granted(grant));
         Ok(needed)
-    }
-
-    /// Covers the project's definition and all files that it uses, and nothing else in the repository.
-    pub(super) fn digest(&self, project: &Project) -> Result<String> {
-        let mut text = render::render(project, Format::Yaml, &[], true)?
-            .replace(&os::to_slash(&self.root), "");
-        // Secrets and S3 credentials come from variables.
-        text += &format!("{:?}{:?}", project.environment, project.selected);
-        let mut paths = project.relative_binds.clone();
-        paths.extend(settings::read(project)?.map(|backup| backup.password_file));
-        paths.extend(
-            project
-                .secrets
-                .values()
-                .chain(project.configs.values())
-                .filter_map(|source| source.file.clone()),
-        );
-        for service in project.services.values().chain(project.disabled.values()) {
-            text += &service.inputs_digest;
-            if let Some(build) = &service.build {
-                paths.extend(
-                    build
-                        .context
-                        .iter()
-                        .chain(build.additional_contexts.values())
-                        .map(PathBuf::from),
-                );
-                paths.extend(build.dockerfile_path());
-            }
-        }
-        for path in paths
-            .iter()
-            .filter(|path| self.check_file(path).is_ok())
-            .filter_map(|path| os::canonicalize(path).ok())
-        {
-            text += &orc_archive::project::Source {
-                path,
-                ..Default::default()
-            }
-            .fingerprint()?;
-        }
-        Ok(Digest::of(text.as_bytes()).hex().to_owned())
     }
 }
 

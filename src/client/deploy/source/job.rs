@@ -97,7 +97,14 @@ async fn probe(
         .retain(|warning| warning.contains(UNSET_VARIABLE));
     let context = select::open(connection, options, &loaded.project, None).await?;
     check_environment(&loaded.project, &record::read_or_empty(&context).await?)?;
+    // `ProjectContext::observe` would run the project's providers.
+    let observed = context.target.observe(&context).await?;
+    let running = context.target.running(&context, &observed).await?.services;
     Ok(Report {
+        orphans: running
+            .into_keys()
+            .filter(|name| loaded.project.service(name).is_none())
+            .collect(),
         project: loaded.project.name.clone(),
         missing_grants: checkout.missing_grants(&context).await?,
         unset_variables: loaded.warnings,

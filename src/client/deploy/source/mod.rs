@@ -5,5 +5,6 @@
 
 pub mod checkout;
 pub mod control;
+mod digest;
 pub mod job;
 pub mod release;

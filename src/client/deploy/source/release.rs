@@ -1,10 +1,14 @@
 //! Releases a commit, and returns to the last good release if that fails. The caller holds the project's lock throughout.
 
+use std::path::Path;
+
 use orc_base::units::format_duration;
 use orc_base::{Error, Result};
 use orc_compose::model::Project;
+use orc_compose::model::service::Service;
 use orc_compose::plan::{BuildPolicy, Up};
-use orc_compose::record::{Outcome, Record, Revision, Running};
+use orc_compose::record::data::{DataSource, Inventory};
+use orc_compose::record::{Outcome, Record, Revision, Running, untrusted};
 use orc_docker_api::sources::{Action, Deployed, Report, Request, Run, Status, is_in_checkout};
 use orc_terminal::{escape, out};
 
@@ -13,8 +17,10 @@ use crate::deploy::execute::ProjectContext;
 use crate::deploy::release::amend;
 use crate::deploy::state::RecordedState;
 use crate::deploy::{record, rollback, up};
+use crate::files::is_database;
 use crate::from_docker::hint;
 use crate::source::checkout::{Checkout, allow_flags};
+use crate::source::digest;
 use crate::target::location::Location;
 use crate::target::{commands, select};
 
@@ -53,6 +59,50 @@ pub(super) fn check_environment(project: &Project, record: &Record) -> Result<()
     }))
 }
 
+/// The writable files of a user's checkout that the commit's would replace. Those on another node may differ.
+fn replaced_files<'a>(project: &'a Project, data: &'a Inventory) -> impl Iterator<Item = String> {
+    data.mounts.iter().filter_map(|mount| {
+        let (DataSource::Path(old), new) = (&mount.source, mount.path_in(project)?) else {
+            return None;
+        };
+        let is_replaced = !mount.service.is_empty()
+            && project.relative_binds.contains(&new)
+            && new.is_file()
+            && !is_database(&new);
+        let size = |path: &Path| path.metadata().ok().map(|file| file.len());
+        let differs = || {
+            !mount.nodes.contains("")
+                || old.is_file()
+                    && (size(old) != size(&new)
+                        || std::fs::read(old).ok() != std::fs::read(&new).ok())
+        };
+        (is_replaced && differs()).then(|| {
+            format!("the commit's file would replace {mount}: commit that version, or add it with `--with-file`")
+        })
+    })
+}
+
+/// A release that did not happen must not decide what the next one finds under a tag.
+async fn restore_tags(context: &ProjectContext<'_>, before: &RecordedState) {
+    let services = before
+        .record
+        .good()
+        .take(1)
+        .flat_map(|good| good.services.values());
+    for name in services.map(|service| &service.image) {
+        if let Some(old) = before.observed.image(name)
+            && context
+                .host
+                .inspect_image(name)
+                .await
+                .is_ok_and(|now| now.id != old.id)
+            && let Err(error) = context.host.tag_image(&old.id, name).await
+        {
+            out::warning(&format!("the tag {name} was not restored: {error}"));
+        }
+    }
+}
+
 fn runs_exactly(revision: &Revision, running: &Running) -> bool {
     let unchanged = revision.unchanged_services(running);
     let expected = revision
@@ -86,7 +136,11 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
                 }
             }
         };
-        let error = match self.within_timeout(Box::pin(attempt)).await {
+        let result = self.within_timeout(Box::pin(attempt)).await;
+        if !result.as_ref().is_ok_and(|report| report.status.is_good()) {
+            restore_tags(context, &before).await;
+        }
+        let error = match result {
             Ok(report) => return Ok(report),
             Err(error) if context.expiry.has_expired() => return Err(error),
             Err(error) => error,
@@ -162,7 +216,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             ));
         }
         check_environment(&project, &before.record)?;
-        let digest = self.checkout.digest(&project)?;
+        let digest = digest::of(self.checkout, &project)?;
         let moves = request.cluster && context.target.location() == Location::Host;
         let report = |status, revision, verb: &str| Report {
             deployed: Some(Deployed {
@@ -188,7 +242,10 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             allow_empty_volumes: request.allow_empty_volumes,
             ..Up::default()
         };
-        if let Some(found) = Box::pin(hint::find(&context, &options, &before.observed)).await {
+        let in_docker = Box::pin(hint::find(&context, &options, &before.observed)).await;
+        if let Err(error) = in_docker.check_writer() {
+            return blocked(format!("would share its data: {error}"));
+        } else if let Some(found) = in_docker.data() {
             return blocked(format!(
                 "would start without the data that Docker has ({found}): run `orc up --from-docker` first, or `orc source sync {name} --allow-empty-volumes`"
             ));
@@ -202,10 +259,11 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         }
         // Whoever pushes or syncs does not read the warnings of `up` in time.
         let data = inventory::read(&context, &observed).await?;
-        let hazards = match guard::check(&context, &options, &data, &observed).await {
+        let mut hazards = match guard::check(&context, &options, &data, &observed).await {
             Err(error) if error.kind() == orc_base::Kind::Conflict => vec![error.to_string()],
             hazards => hazards?,
         };
+        hazards.extend(replaced_files(&project, &data));
         if !hazards.is_empty() && !request.allow_empty_volumes {
             out::warnings(&hazards);
             return blocked(format!(
@@ -270,12 +328,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
                     .get(name)
                     .is_some_and(|service| service.replicas == Some(found.replicas))
         });
-        let mut policies = project
-            .services
-            .values()
-            .filter_map(|service| service.pull_policy.as_deref());
-        let pulls = policies
-            .any(|policy| !["missing", "if_not_present", "never", "build"].contains(&policy));
+        let pulls = project.services.values().any(Service::pulls_again);
         let is_same = is_in_checkout(&good.working_dir)
             && (project.selected.is_none() || project.selected == state.record.environment)
             && good.changes(Some(own)).is_empty()
@@ -360,7 +413,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         } else if request.action == Action::Redeploy {
             Box::pin(rollback::redeploy(context, options)).await?;
         } else {
-            Box::pin(rollback::roll_back(context, Some(revision.number), options)).await?;
+            Box::pin(roll_back(context, revision, options)).await?;
         }
         let commit = self.commits(revision).next().cloned();
         let revision = latest(context).await?;
@@ -390,6 +443,46 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             .map_or("could not be", |_| "was");
         format!("revision {} {verb} restored", good.number)
     }
+}
+
+/// An old migration may refuse the newer schema, which must not keep the other services from returning.
+async fn roll_back(context: &ProjectContext<'_>, revision: &Revision, up: Up) -> Result<u64> {
+    let attempt =
+        async |up| Box::pin(rollback::roll_back(context, Some(revision.number), up)).await;
+    let error = match attempt(up.clone()).await {
+        Err(error) => error,
+        done => return done,
+    };
+    let project = untrusted::definition(revision, &context.project.name)?;
+    let running = context
+        .target
+        .running(context, &context.observe().await?)
+        .await?;
+    let (one_shot, others): (Vec<_>, Vec<_>) = project
+        .services
+        .values()
+        .partition(|service| project.runs_to_completion(service));
+    let has_failed = |service: &&Service| {
+        running
+            .services
+            .get(&service.name)
+            .is_some_and(|found| found.is_failing)
+    };
+    if others.is_empty() || !one_shot.iter().any(has_failed) {
+        return Err(error);
+    }
+    out::warning(&format!(
+        "{error}: continuing without the one-shot services"
+    ));
+    let names = others.into_iter().map(|service| service.name.clone());
+    attempt(Up {
+        services: names
+            .filter(|name| revision.services.get(name).is_some_and(|old| !old.stopped))
+            .collect(),
+        no_deps: true,
+        ..up
+    })
+    .await
 }
 
 async fn latest(context: &ProjectContext<'_>) -> Result<u64> {

@@ -45,12 +45,12 @@ pub async fn up(
     }
     let context = context.with_project(&project);
     let (up_options, observed) = context.confirm_volume_recreation(up_options, yes).await?;
-    Box::pin(crate::from_docker::hint::warn(
+    Box::pin(crate::from_docker::hint::check(
         &context,
         &up_options,
         &observed,
     ))
-    .await;
+    .await?;
     match attachment {
         Some(mut attachment) => {
             if let Some(watch) = &mut attachment.watch {
