@@ -83,7 +83,10 @@ impl Journal {
                 if has_room
                     && now - *first_seen >= delay
                     && self.reported.len() < MAX_REPORTED
-                    && !self.reported.contains_key(key)
+                    && self
+                        .reported
+                        .get(key)
+                        .is_none_or(|old| problem::is_news(&problem, old))
                 {
                     self.reported.insert(key.clone(), problem.clone());
                     self.outbox.push_back(event(State::Firing, problem));
@@ -150,6 +153,23 @@ mod tests {
         assert!(events(journal, "..xxxxx").is_empty());
         assert_eq!(events(journal, "........"), [State::Resolved]);
         assert_eq!(events(journal, &"xxxx....".repeat(200)).len(), MAX_OUTBOX);
+    }
+
+    #[test]
+    fn each_failed_commit_fires() {
+        let (mut journal, mut seen) = (Journal::default(), Observations::default());
+        for reason in ["commit a", "commit a", "commit b"] {
+            let problems = vec![problem::new("source", "", "shop", "Failed", reason)];
+            journal.update(
+                &mut seen,
+                problems,
+                Duration::ZERO,
+                Instant::now(),
+                Time::EPOCH,
+            );
+        }
+        let states = journal.outbox.iter().map(|event| event.state);
+        assert_eq!(Vec::from_iter(states), [State::Firing; 2]);
     }
 
     #[test]

@@ -48,6 +48,13 @@ pub(crate) fn key(problem: &Problem) -> String {
     )
 }
 
+/// Whether a problem that was reported fires again. Whoever pushes a fix has to hear that it failed too.
+pub(crate) fn is_news(problem: &Problem, reported: &Problem) -> bool {
+    problem.kind == "source"
+        && matches!(problem.status.as_str(), "Failed" | "Blocked")
+        && problem.reason != reported.reason
+}
+
 /// Merges the instances of each service, and puts nodes first.
 pub(crate) fn grouped(problems: Vec<Problem>) -> Vec<Problem> {
     let mut groups = BTreeMap::<_, Problem>::new();
