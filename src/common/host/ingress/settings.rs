@@ -782,6 +782,10 @@ impl RouteSettings {
                 &format!("response_headers: `{shown}` cannot be set"),
             )?;
             require(
+                self.sticky.is_none() || !name.eq_ignore_ascii_case("set-cookie"),
+                "response_headers: `Set-Cookie` would replace the cookie of `sticky`",
+            )?;
+            require(
                 !value.contains(char::is_control) && name.len() + value.len() <= MAX_HEADER_BYTES,
                 &format!(
                     "response_headers: `{shown}` must be one line of at most {MAX_HEADER_BYTES} bytes"

@@ -153,6 +153,10 @@ fn invalid_names_redirects_and_headers_are_refused() {
             "cannot be set",
         ),
         (
+            json!({ "sticky": true, "response_headers": { "set-Cookie": "" } }),
+            "cookie of `sticky`",
+        ),
+        (
             json!({ "sticky": { "cookie": "a; Domain=b" } }),
             "sticky.cookie",
         ),
