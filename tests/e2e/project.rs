@@ -171,6 +171,12 @@ fn delivery_environment_contexts_on_a_host() {
 }
 
 #[test]
+#[ignore = "slow: run `make guides`"]
+fn delivery_environment_overlaps_on_a_host() {
+    host("environment_overlaps");
+}
+
+#[test]
 fn images_spread_between_nodes() {
     run_transcript(Cluster::new("spread", 1, 5).host(), "cluster", "spread");
 }

@@ -15,6 +15,7 @@ use orc_deploy::connection::Connection as _;
 use orc_deploy::deploy::execute::ProjectContext;
 use orc_deploy::deploy::options::{RunOptions, environment};
 use orc_deploy::deploy::record;
+use orc_deploy::protection::environment::check_selected;
 use orc_deploy::remote::consent;
 use orc_deploy::remote::fetcher::Fetcher;
 use orc_deploy::target::location::Location;
@@ -321,6 +322,26 @@ impl ProjectFlags {
 
     /// Like [`Self::open_target`], for a command that changes the project.
     pub(crate) async fn open_for_change<'a>(
+        &self,
+        session: &'a Session,
+        project: &'a Project,
+    ) -> Result<ProjectContext<'a>> {
+        let context = self.open_for_release(session, project).await?;
+        check_selected(&context).await.map(|()| context)
+    }
+
+    /// Like [`Self::open_target`], for a command that enters a container.
+    pub(crate) async fn open_for_access<'a>(
+        &self,
+        session: &'a Session,
+        project: &'a Project,
+    ) -> Result<ProjectContext<'a>> {
+        let context = self.open_target(session, project).await?;
+        check_selected(&context).await.map(|()| context)
+    }
+
+    /// Like [`Self::open_for_change`], for a command that may give the project another environment.
+    pub(crate) async fn open_for_release<'a>(
         &self,
         session: &'a Session,
         project: &'a Project,

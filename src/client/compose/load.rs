@@ -149,9 +149,19 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
     let location = discover::find(&discovery_options(options), reader)?;
     let mut documents = parse_files(reader, &location.files)?;
     let mut has_environments = location.environment.is_some();
+    let mut definitions = Definitions::default();
     for (file, documents) in location.files.iter().zip(&mut documents) {
-        has_environments |= Definitions::default().take(file, documents)?;
+        has_environments |= definitions.take(file, documents)?;
     }
+    let names = documents.iter().flatten();
+    let names = names.filter_map(|document| document.get("name")?.scalar());
+    let directory = location.directory.file_name().unwrap_or_default();
+    let sibling_names = definitions
+        .project_names()
+        .chain(names)
+        .chain([directory.to_string_lossy().to_lowercase()])
+        .filter(|_| has_environments)
+        .collect();
     // The name does not matter for asking.
     if !reader.decryption.lacks_consent {
         discover::check_name_is_known(
@@ -271,6 +281,7 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
     project.files = location.files;
     project.selected = location.environment;
     project.has_environments = has_environments;
+    project.sibling_names = sibling_names;
     project.findings = findings;
     project.remote = remote;
     project.environment = variables;

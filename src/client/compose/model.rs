@@ -55,6 +55,8 @@ pub struct Project {
     pub remote: RemoteInfo,
     /// Other projects may come from the same files.
     pub has_environments: bool,
+    /// The names that those may have.
+    pub sibling_names: Vec<String>,
     /// The commit of a Git source's checkout, which has no `.git`.
     pub commit: Option<String>,
     /// The variables available to interpolation.

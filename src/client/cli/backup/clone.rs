@@ -15,7 +15,7 @@ use orc_deploy::backup::restore::Restore;
 use orc_deploy::backup::{clone, environment, session};
 use orc_deploy::connection::Connection as _;
 use orc_deploy::data::inventory;
-use orc_deploy::protection::environment::confirm;
+use orc_deploy::protection::environment::{confirm, confirm_replacement};
 use orc_deploy::protection::settings;
 use orc_deploy::target::location::Location;
 use orc_deploy::target::select;
@@ -233,7 +233,7 @@ impl CloneProject {
         let original = select::open(session, flags.run_options(), project, None).await?;
         let copy = flags.open_for_change(&target, &own).await?;
         environment::check_separate(&original, &copy).await?;
-        confirm(&copy, REPLACES, self.yes).await?;
+        confirm_replacement(&copy, REPLACES, self.yes).await?;
         let scope = settings::deployed_scope(&original).await?;
         let mut snapshot = self.flags.snapshot(session, &target, scope).await?;
         environment::rewrite(&mut snapshot, &own)?;

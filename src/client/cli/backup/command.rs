@@ -14,7 +14,7 @@ use orc_terminal::out;
 use orc_terminal::views::describe::ago;
 
 use crate::backup::restore::{PARTIAL, Restore};
-use crate::backup::selection::{Selection, SelectionFlags};
+use crate::backup::selection::{Effect, Selection, SelectionFlags};
 use crate::backup::verify::Verify;
 use crate::format_flags::FormatFlags;
 use crate::session::Session;
@@ -113,8 +113,6 @@ struct List {
     format: FormatFlags,
 }
 
-const DELETES: &str = "deletes backups of it";
-
 const LIST_COLUMNS: &[Column] = &[
     ("ID", "ID"),
     ("SUBJECT", "Subject"),
@@ -155,7 +153,7 @@ impl Backup {
                 let policy = flags.apply(selection.policy(session).await?);
                 if flags.keep.is_some() {
                     selection
-                        .confirm(session, &policy.scope.subject(), DELETES)
+                        .confirm(session, &policy.scope.subject(), Effect::DeletesBackups)
                         .await?;
                 }
                 return create(session, policy).await;
@@ -173,10 +171,15 @@ impl Backup {
                 all.retain(|backup| selection.includes(backup));
                 let full = series::removable(session, &all, &ids).await?;
                 let removed = all.iter().filter(|backup| full.contains(&backup.id));
+                for backup in removed.clone() {
+                    selection.confirm_foreign(session, backup).await?;
+                }
                 for subject in
                     std::collections::BTreeSet::from_iter(removed.map(|backup| &backup.subject))
                 {
-                    selection.confirm(session, subject, DELETES).await?;
+                    selection
+                        .confirm(session, subject, Effect::DeletesBackups)
+                        .await?;
                 }
                 follow(
                     backups
@@ -190,7 +193,11 @@ impl Backup {
                 let selection = selection.await?;
                 if keep.is_some() {
                     selection
-                        .confirm(session, &selection.required_subject()?, DELETES)
+                        .confirm(
+                            session,
+                            &selection.required_subject()?,
+                            Effect::DeletesBackups,
+                        )
                         .await?;
                 }
                 let removal = match (keep, selection.subject()) {

@@ -20,7 +20,7 @@ use orc_host::swarm::InitSpec;
 use orc_terminal::{escape, out};
 
 use crate::backup::clone;
-use crate::backup::selection::Selection;
+use crate::backup::selection::{Effect, Selection};
 use crate::session::Session;
 use crate::swarm::parse_advertise_addr;
 
@@ -109,7 +109,7 @@ impl Restore {
         if self.new_name.is_none() {
             let replaced = selection.subject().unwrap_or_else(|| subject.clone());
             selection
-                .confirm(session, &replaced, "replaces its data with a backup")
+                .confirm(session, &replaced, Effect::ReplacesData)
                 .await?;
         }
         let is_in_place = selection.includes(backup) && self.new_name.is_none();

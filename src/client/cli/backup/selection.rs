@@ -7,9 +7,11 @@ use orc_base::{Error, Kind, Result, os};
 use orc_compose::model::Project;
 use orc_compose::model::protection::BackupSettings;
 use orc_compose::record;
+use orc_deploy::backup::series;
 use orc_deploy::connection::Connection as _;
 use orc_deploy::deploy::options::environment;
-use orc_deploy::protection::{self, settings};
+use orc_deploy::protection::environment::{ask, confirm, confirm_replacement};
+use orc_deploy::protection::settings;
 use orc_deploy::target::select;
 use orc_host::backup::{Backup, Keep, Location, Policy, Repository, Scope};
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
@@ -46,6 +48,12 @@ pub(crate) struct SelectionFlags {
     /// Do not ask before changing the data of a protected environment
     #[arg(short, long, global = true)]
     yes: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Effect {
+    DeletesBackups,
+    ReplacesData,
 }
 
 pub(super) struct Selection {
@@ -109,7 +117,7 @@ impl Selection {
         &self,
         session: &Session,
         subject: &str,
-        effect: &str,
+        effect: Effect,
     ) -> Result<()> {
         let prefixes = [
             Scope::project_subject(""),
@@ -130,7 +138,32 @@ impl Selection {
         let options = self.project_flags.run_options();
         // This also finds the record of a project on the cluster.
         let context = select::open_at(session, options, &project, record::Location::Host).await?;
-        protection::environment::confirm(&context, effect, self.flags.yes).await
+        let yes = self.flags.yes;
+        match effect {
+            Effect::DeletesBackups => confirm(&context, "deletes its backups", yes).await,
+            Effect::ReplacesData => {
+                confirm_replacement(&context, "replaces its data with a backup", yes).await
+            }
+        }
+    }
+
+    /// Asks before a backup is deleted that may be that of a protected environment on another daemon.
+    pub(super) async fn confirm_foreign(&self, session: &Session, backup: &Backup) -> Result<()> {
+        if self.flags.yes
+            || self
+                .project
+                .as_ref()
+                .is_none_or(|own| !own.has_environments)
+            || series::owner(session, &backup.subject).await?.owns(backup)
+        {
+            return Ok(());
+        }
+        ask(&format!(
+            "backup {} is from {}, which may be another environment",
+            backup.short_id(),
+            backup.origin()
+        ))
+        .await
     }
 
     pub(super) fn subject(&self) -> Option<String> {

@@ -49,7 +49,7 @@ impl Cp {
         );
         copy::validate(&from, &to)?;
         let project = flags.load_for_name()?;
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_access(session, &project).await?;
         let ((Location::Container { name, .. }, _) | (_, Location::Container { name, .. })) =
             (&from, &to)
         else {
@@ -136,7 +136,7 @@ impl Commit {
     /// Prints the image ID, which as `docker` is part of an event.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_for_name()?;
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_access(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
         if context.options.prints_steps() {
             let name = self.name.as_deref().unwrap_or("an untagged image");
@@ -182,7 +182,7 @@ impl Export {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         archive::check_output(self.output.as_deref())?;
         let project = flags.load_for_name()?;
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_access(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
         let display = context.options.display("export");
         display.report(&ResourceEvent::new(

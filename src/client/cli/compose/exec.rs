@@ -57,7 +57,7 @@ impl Exec {
             return Err(Error::invalid("a service and a command are required").into());
         };
         let project = flags.load_for_name()?;
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_access(session, &project).await?;
         let container = containers::replica(&context, service, self.index).await?;
         if flags.dry_run {
             if !flags.as_docker() {
@@ -123,7 +123,7 @@ impl Attach {
     /// Exits with the container's exit code, or 0 on detach.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_for_name()?;
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_access(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
         if flags.dry_run {
             return Err(not_in_dry_run("run").into());

@@ -13,6 +13,7 @@ use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Up as UpOptions};
 use orc_deploy::attach::follow::ServiceSelection;
 use orc_deploy::attach::foreground;
 use orc_deploy::from_docker;
+use orc_deploy::protection::environment;
 use orc_deploy::protection::takeover::Takeover;
 use orc_deploy::scoped::check::require_socket;
 use orc_deploy::target::{AttachOptions, commands};
@@ -169,7 +170,7 @@ impl Create {
         // Compose's `create` ignores COMPOSE_REMOVE_ORPHANS.
         request.remove_orphans &= !flags.as_docker() || self.converge.remove_orphans.is_some();
         commands::converge(
-            &flags.open_for_change(session, &project).await?,
+            &flags.open_for_release(session, &project).await?,
             request,
             yes,
             "create",
@@ -409,7 +410,7 @@ impl Up {
         if self.failover {
             self.take_over(session, &project, &mut flags).await?;
         }
-        let mut context = flags.open_for_change(session, &project).await?;
+        let mut context = flags.open_for_release(session, &project).await?;
         if let Some(name) = &self.build_on {
             let client = building_on(session, name).await;
             context.host = Arc::new(client.context(|| format!("build on context {name}"))?);
@@ -420,6 +421,7 @@ impl Up {
                     Error::invalid("`--from-docker` needs a single context, not a group").into(),
                 );
             }
+            environment::confirm_release(&context, &request, yes).await?;
             let docker = crate::dockerd::connect(address.as_deref()).await?;
             let code = Box::pin(from_docker::take_over(&context, &docker, &mut request)).await?;
             if detached || flags.dry_run {

@@ -11,12 +11,15 @@ use orc_commands::exit::Outcome;
 use orc_compose::model::Project;
 use orc_compose::state::labels;
 use orc_deploy::containers::{self, Target, named};
+use orc_deploy::protection::environment::check_selected;
+use orc_deploy::target::location::Location;
+use orc_deploy::target::select;
 use orc_host::Host;
 use orc_host::container::Container;
 use orc_host::swarm::STACK;
 
 use crate::batch::{for_each_found, report};
-use crate::project::ServiceFlags;
+use crate::project::{ProjectFlags, ServiceFlags};
 use crate::session::Session;
 
 /// Finds a container, or a service of the project that `load` returns.
@@ -26,6 +29,7 @@ pub(super) async fn find(
     name: &str,
     load: impl FnOnce() -> Result<Project>,
 ) -> Result<Target> {
+    check_protection(session).await?;
     let inspect = async |name: &str| {
         Ok(Target::Container(Box::new(
             host.inspect_container(name).await?,
@@ -45,6 +49,19 @@ pub(super) async fn find(
         check_environment(session, container)?;
     }
     found
+}
+
+/// With `--env-name`, the project must not be another, protected environment.
+async fn check_protection(session: &Session) -> Result<()> {
+    let client = &session.endpoint.client;
+    let (Some(name), Some(project_name)) = (&client.env_name, &client.environment_project) else {
+        return Ok(());
+    };
+    let mut project = Project::default();
+    project.name.clone_from(project_name);
+    project.selected.get_or_insert_default().name = name.clone();
+    let options = ProjectFlags::default().run_options();
+    check_selected(&select::open_at(session, options, &project, Location::Host).await?).await
 }
 
 /// With `--env-name`, a name must not lead to a container of another project.

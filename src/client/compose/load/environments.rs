@@ -67,6 +67,13 @@ impl Definitions {
         self.0.contains_key(name)
     }
 
+    /// Without interpolation.
+    pub(crate) fn project_names(&self) -> impl Iterator<Item = String> {
+        self.0
+            .values()
+            .filter_map(|keys| keys.get("project_name")?.1.scalar())
+    }
+
     /// Interpolates one environment, and resolves its paths against the files that have them.
     pub(crate) fn select(
         &self,

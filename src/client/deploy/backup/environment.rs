@@ -6,7 +6,7 @@ use std::process::Command;
 
 use orc_archive::project::kind;
 use orc_base::{Error, Result, os};
-use orc_compose::load::files::relative;
+use orc_compose::load::files::{join, relative};
 use orc_compose::model::Project;
 use orc_compose::record::data::{DataSource, overlaps};
 use orc_compose::state::labels;
@@ -22,6 +22,7 @@ use crate::backup::session::Session;
 use crate::data::inventory;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::record;
+use crate::files::is_database;
 use crate::protection::definition;
 
 /// Lists the bind sources that clones have filled, which are therefore data.
@@ -144,6 +145,7 @@ pub fn rewrite(snapshot: &mut Session, own: &Project) -> Result<()> {
         own,
     };
     let (mut paths, mut volumes) = (cloned_paths(own), BTreeSet::new());
+    let mut places = Vec::<(String, DataSource)>::new();
     snapshot.retain_items(|item| {
         let is_code = original
             .paths
@@ -152,6 +154,7 @@ pub fn rewrite(snapshot: &mut Session, own: &Project) -> Result<()> {
         if is_code || item.source().is_none() {
             return false;
         }
+        let title = item.title();
         match mapping.place(item, &mut paths) {
             Ok(kind) => item.kind = kind,
             Err(reason) => {
@@ -161,9 +164,14 @@ pub fn rewrite(snapshot: &mut Session, own: &Project) -> Result<()> {
         }
         if let ItemKind::Volume { spec, .. } = &item.kind {
             volumes.insert(spec.name.clone());
+            places.push((title, DataSource::Volume(spec.name.clone())));
+        } else {
+            let path = join(&own.working_dir, &item.title());
+            places.push((title, DataSource::Path(path)));
         }
         true
     });
+    check_distinct(&places)?;
     if snapshot.manifest.items.is_empty() {
         return Err(Error::not_found(format!(
             "project {} has no data for this environment",
@@ -193,6 +201,25 @@ pub fn rewrite(snapshot: &mut Session, own: &Project) -> Result<()> {
     manifest.scope = Scope::Project(definition.into());
     manifest.replicas = serde_json::to_value(replicas)?;
     manifest.digests.clear();
+    Ok(())
+}
+
+/// One copy would replace the other. The same item may come from several nodes.
+fn check_distinct(places: &[(String, DataSource)]) -> Result<()> {
+    for (index, (first, place)) in places.iter().enumerate() {
+        let clash = places[..index].iter().find(|(second, other)| {
+            first != second
+                && match (place, other) {
+                    (DataSource::Path(one), DataSource::Path(other)) => overlaps(one, other),
+                    _ => place == other,
+                }
+        });
+        if let Some((second, other)) = clash {
+            return Err(Error::conflict(format!(
+                "{first} would be copied to {place}, and {second} to {other}: give each a place of its own"
+            )));
+        }
+    }
     Ok(())
 }
 
@@ -270,7 +297,12 @@ impl Mapping<'_> {
             && mount.is_some_and(|mount| mount.kind == "bind")
         {
             let relative = relative(&own.working_dir, path);
-            if !is_data(own, path) {
+            let is_blank = path.metadata().is_ok_and(|file| file.len() == 0);
+            if is_file && !is_database(path) && !is_blank && !paths.contains(&relative) {
+                return Err(format!(
+                    "{relative} may be a setting or a secret; if it is data, make it an empty file"
+                ));
+            } else if !(is_data(own, path) || is_file && is_blank) {
                 return Err(format!(
                     "{relative} may be code; if it is data, remove it or let Git ignore it"
                 ));

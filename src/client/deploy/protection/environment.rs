@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Kind, Name, Result};
 use orc_compose::model::Project;
 use orc_compose::plan::Up;
 use orc_compose::record::data::DataSource;
@@ -42,19 +42,57 @@ pub async fn confirm(context: &ProjectContext<'_>, effect: &str, yes: bool) -> R
     let Some(name) = protecting(context).await? else {
         return Ok(());
     };
-    let text = format!(
-        "{} is the protected environment {name}, and this command {effect}",
+    ask(&format!(
+        "project {} is the protected environment {name}, and this command {effect}",
         context.project.name
-    );
+    ))
+    .await
+}
+
+/// Fails unless the user confirms in a terminal.
+pub async fn ask(text: &str) -> Result<()> {
     if !terminal::stdin_is_terminal() {
         Err(Error::denied(format!(
-            "project {text}: confirm in a terminal, or with `--yes`"
+            "{text}: confirm in a terminal, or with `--yes`"
         )))
-    } else if prompt::confirm_async(format!("Project {}.", escape::line(&text))).await? {
+    } else if prompt::confirm_async(format!("Warning: {}.", escape::line(text))).await? {
         Ok(())
     } else {
         Err(Error::denied("not confirmed: nothing was changed"))
     }
+}
+
+/// Fails if `--env-name` leads to the project of another environment, which is protected.
+pub async fn check_selected(context: &ProjectContext<'_>) -> Result<()> {
+    let Some(own) = &context.project.selected else {
+        return Ok(());
+    };
+    let record = read(context).await?;
+    let other = record
+        .environment
+        .filter(|last| last.protected && record.location.is_some() && last.name != own.name);
+    Error::all(other.map(|last| {
+        Error::denied(format!(
+            "project {} is the protected environment {}: use that name, or give environment {} another `project_name` or `context`",
+            context.project.name, last.name, own.name
+        ))
+    }))
+}
+
+/// For a restore or a clone. `effect` continues "this command".
+pub async fn confirm_replacement(
+    context: &ProjectContext<'_>,
+    effect: &str,
+    yes: bool,
+) -> Result<()> {
+    confirm(context, effect, yes).await?;
+    let mut sources = written(context.project);
+    let record = read(context).await?;
+    if record.environment.is_none() && !context.project.has_environments {
+        return Ok(());
+    }
+    sources.extend(record.data.mounts.into_iter().map(|mount| mount.source));
+    confirm_shared(context, &sources, "replaces", yes).await
 }
 
 /// For `down -v`.
@@ -71,6 +109,16 @@ fn own_volumes(project: &Project) -> Vec<DataSource> {
     named
         .map(|(_, volume)| DataSource::Volume(volume.name.clone()))
         .collect()
+}
+
+/// What the project writes to, and another environment of the same files could too.
+fn written(project: &Project) -> Vec<DataSource> {
+    let services = project.services.values();
+    let binds = services.flat_map(|service| paths::binds(project, service));
+    let paths = binds
+        .filter(|(_, mount)| !mount.read_only)
+        .map(|(path, _)| DataSource::Path(path.to_owned()));
+    paths.chain(own_volumes(project)).collect()
 }
 
 /// Asks if another project, which is protected, has its data in one of `sources`.
@@ -96,9 +144,11 @@ async fn confirm_shared(
     let mut names = BTreeSet::from_iter(all.filter_map(|all| all.get(labels::PROJECT).cloned()));
     let copies = record::optional(connection.membership().await?.volume_copies()).await;
     names.extend(copies.into_iter().flatten().map(|copy| copy.project));
+    // After `down`, a project whose data is in directories has only its record.
+    names.extend(context.project.sibling_names.clone());
     for name in names
         .into_iter()
-        .filter(|name| *name != context.project.name)
+        .filter(|name| *name != context.project.name && name.parse::<Name>().is_ok())
     {
         let mut other = Project::default();
         other.name = name;
@@ -123,16 +173,7 @@ pub async fn confirm_release(context: &ProjectContext<'_>, up: &Up, yes: bool) -
     }
     let (project, record) = (context.project, read(context).await?);
     if project.has_environments {
-        let mut new = own_volumes(project);
-        let binds = project
-            .services
-            .values()
-            .flat_map(|service| paths::binds(project, service));
-        new.extend(
-            binds
-                .filter(|(_, mount)| !mount.read_only)
-                .map(|(path, _)| DataSource::Path(path.to_owned())),
-        );
+        let mut new = written(project);
         new.retain(|source| {
             record
                 .data
