@@ -165,6 +165,20 @@ impl Project {
         service.is_job() || (is_waited_for && !always_restarts)
     }
 
+    /// Whether an exit with code 0 is a failure too. `was_up` tells whether its previous version was running.
+    pub fn must_keep_running(&self, service: &Service, was_up: bool) -> bool {
+        let serves = !service.ports.is_empty()
+            || service.route.is_some()
+            || service
+                .healthcheck
+                .as_ref()
+                .is_some_and(|check| !check.disable);
+        (serves || was_up)
+            && !self.runs_to_completion(service)
+            && service.restart.as_deref() != Some("no")
+            && !service.can_idle()
+    }
+
     /// Validates `names` and returns them without their dependencies. Returns all enabled services if `names`
     /// is empty.
     pub fn select(&self, names: &[String]) -> Result<BTreeSet<String>> {

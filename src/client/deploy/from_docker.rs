@@ -10,6 +10,7 @@
 mod copy;
 pub(crate) mod hint;
 mod images;
+mod moves;
 mod originals;
 mod survey;
 #[cfg(test)]
@@ -125,7 +126,7 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
             failpoint("from-docker", "copied");
         }
         up::run_detached(context, release.clone(), context.observe().await?).await?;
-        crate::deploy::crash_loops::settle(context, began).await?;
+        crate::deploy::crash_loops::settle(context, began, |name| survey.is_up(name)).await?;
         journal::finish(context).await?;
         Ok(OK)
     }));

@@ -168,6 +168,9 @@ pub struct Request {
     /// Moves the project to the cluster.
     pub cluster: bool,
     pub allow_empty_volumes: bool,
+    /// The start of the only commit that may be deployed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]

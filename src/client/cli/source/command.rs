@@ -70,6 +70,9 @@ pub(crate) struct Sync {
     /// Start services even if they would not find the data that they had
     #[arg(long)]
     allow_empty_volumes: bool,
+    /// Fail unless the branch is at the commit with this hash or prefix
+    #[arg(long, value_name = "HASH", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    commit: Option<String>,
     /// Project name
     project: Name,
 }
@@ -102,12 +105,14 @@ impl Sources {
                 allow,
                 cluster,
                 allow_empty_volumes,
+                commit,
                 project,
             }) => {
                 let request = Request {
                     grants: allow.into_iter().collect(),
                     cluster,
                     allow_empty_volumes,
+                    commit,
                     ..Request::default()
                 };
                 let verdict = control::run(&*sources.await?, &project, request, out::note).await?;

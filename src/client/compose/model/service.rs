@@ -255,6 +255,11 @@ impl Service {
         self.mode().ends_with("-job") || self.schedule.is_some()
     }
 
+    /// Whether the daemon stops it while it has no requests.
+    pub fn can_idle(&self) -> bool {
+        self.routes().any(|route| route.idle_timeout.is_some())
+    }
+
     /// Returns the routes, which the loader has validated.
     pub(crate) fn routes(&self) -> impl Iterator<Item = RouteSettings> {
         self.route

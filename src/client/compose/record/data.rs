@@ -291,8 +291,10 @@ impl Inventory {
                 || is_new
                     && !mount.service.is_empty()
                     && project.service(&mount.service).is_none()
-                    && (service.volumes.iter().any(|new| new.target == mount.target)
-                        || mount.is_anonymous && !self.existing.contains(&service.name))
+                    && (service.volumes.iter().any(|new| {
+                        overlaps(new.target.as_ref(), mount.target.as_ref())
+                            && (new.target == mount.target || !new.read_only)
+                    }) || mount.is_anonymous && !self.existing.contains(&service.name))
                     && inherited.insert(&mount.target)
         });
         // A local edit replaces such a file.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use orc_base::{Error, Result, Time};
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_compose::plan::Up;
+use orc_compose::record::NORMAL_EXITS;
 use orc_compose::state::task_containers;
 use orc_host::container::{Container, State};
 use orc_terminal::out;
@@ -47,8 +48,12 @@ pub(super) async fn warn(context: &ProjectContext<'_>, up: &Up, began: Time) -> 
     Ok(())
 }
 
-/// Fails if a container that was created since `began` keeps crashing.
-pub(crate) async fn settle(context: &ProjectContext<'_>, began: Time) -> Result<()> {
+/// Fails if a container that was created since `began` keeps crashing, or has ended although it should serve.
+pub(crate) async fn settle(
+    context: &ProjectContext<'_>,
+    began: Time,
+    was_up: impl Fn(&str) -> bool,
+) -> Result<()> {
     let sample = async || {
         let mut all = context.target.containers(context, &[]).await?;
         // A cluster has its times in seconds.
@@ -60,7 +65,10 @@ pub(crate) async fn settle(context: &ProjectContext<'_>, began: Time) -> Result<
         Ok::<_, Error>(all)
     };
     let mut earlier = sample().await?;
-    if earlier.iter().all(|one| one.health.is_some()) {
+    if earlier
+        .iter()
+        .all(|one| one.health.is_some() && matches!(one.state, State::Running { .. }))
+    {
         return Ok(());
     }
     for left in (0..SETTLE_ATTEMPTS).rev() {
@@ -69,7 +77,12 @@ pub(crate) async fn settle(context: &ProjectContext<'_>, began: Time) -> Result<
         let has_crashed = |one: &&Container| match &one.state {
             State::Restarting { .. } => true,
             State::Exited { exit } => {
-                exit.oom_killed || !orc_compose::record::NORMAL_EXITS.contains(&exit.code)
+                let (project, name) = (context.project, names::service(one));
+                let is_expected = project.service(name).is_none_or(|service| {
+                    exit.code == 0 && !project.must_keep_running(service, was_up(name))
+                        || service.can_idle() && NORMAL_EXITS.contains(&exit.code)
+                });
+                exit.oom_killed || !is_expected
             }
             state => earlier
                 .iter()

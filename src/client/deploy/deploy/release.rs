@@ -165,7 +165,9 @@ impl RecordedState {
                     .rev()
                     .take_while(|revision| !revision.outcome.is_good());
                 let began = attempts.last().unwrap_or(&intent).time;
-                outcome.result = Box::pin(crate::deploy::crash_loops::settle(context, began)).await;
+                let was_up = |name: &str| before.services.get(name).is_some_and(|old| old.is_up);
+                outcome.result =
+                    Box::pin(crate::deploy::crash_loops::settle(context, began, was_up)).await;
             }
             if let Err(failure) = outcome.result {
                 self.record.mark_incomplete(outcome.misses_hooks);

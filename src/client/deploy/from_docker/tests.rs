@@ -157,6 +157,42 @@ fn other_data_at_a_mount_is_a_loss() {
 }
 
 #[test]
+fn each_directory_needs_a_place_of_its_own() {
+    for (second, mounts, losses) in [
+        ("/old/data/b", "'./data:/data', './data/b:/b'", 0),
+        ("/old/files", "'./data:/data', './data/b:/b'", 1),
+        ("/old/files", "'./data:/data', './data:/b'", 1),
+        ("/old/files", "'./data:/data', './b:/b'", 0),
+    ] {
+        let mut found = container("db", "1", second);
+        found.mounts[0].target = "/b".into();
+        found
+            .mounts
+            .extend(container("db", "1", "/old/data").mounts);
+        let moves = survey(vec![found]).moves(&project(mounts, ""), &Up::default());
+        assert_eq!(moves.unwrap().losses.len(), losses, "{second} {mounts}");
+    }
+}
+
+#[test]
+fn without_containers_an_empty_start_is_a_loss() {
+    for (mounts, losses) in [
+        ("'db:/db'", 0),
+        ("'db:/db', './data:/data'", 1),
+        ("'db:/db', 'new:/data'", 1),
+    ] {
+        let mut survey = survey(Vec::new());
+        survey.volumes.push(Volume {
+            name: "shop_old".into(),
+            labels: [(labels::PROJECT.into(), "shop".into())].into(),
+            ..Volume::default()
+        });
+        let moves = survey.moves(&project(mounts, "db: {}, new: {}"), &Up::default());
+        assert_eq!(moves.unwrap().losses.len(), losses, "{mounts}");
+    }
+}
+
+#[test]
 fn one_tag_cannot_stand_for_two_versions() {
     let containers = [("db", "15"), ("copy", "16")].map(|(service, version)| Container {
         image: "db".into(),

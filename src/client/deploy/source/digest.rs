@@ -16,6 +16,8 @@ use crate::source::checkout::Checkout;
 pub(super) fn of(checkout: &Checkout<'_>, project: &Project) -> Result<String> {
     let mut text = render::render(project, Format::Yaml, &[], true)?
         .replace(&os::to_slash(&checkout.root), "");
+    // The names of the volumes for its paths depend on it.
+    text += &os::to_slash(&project.working_dir).replace(&os::to_slash(&checkout.root), "");
     // Secrets and S3 credentials come from variables.
     text += &format!("{:?}{:?}", project.environment, project.selected);
     let resolve = |path: &Path| {

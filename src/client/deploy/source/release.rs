@@ -201,6 +201,20 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         before: &RecordedState,
         phase: &mut Phase,
     ) -> Result<Report> {
+        if let Some(wanted) = request
+            .commit
+            .as_ref()
+            .filter(|own| !commit.starts_with(*own))
+        {
+            let message = format!("is now the branch's commit, so {wanted} was not deployed");
+            return Ok(Report::new(Status::Skipped, message));
+        }
+        // A confirmation covers only the commit that asked for it.
+        let allow_empty_volumes = request.allow_empty_volumes
+            && (request.commit.is_some()
+                || self.checkout.job.source.last_result().is_none_or(|last| {
+                    last.status != Status::Blocked || last.commit.as_deref() == Some(commit)
+                }));
         out::note(&format!("Deploying commit {commit}"));
         let project = self.load(commit).await?;
         let (mut context, name) = (self.context.with_project(&project), &project.name);
@@ -239,7 +253,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             build: BuildPolicy::Always,
             wait: true,
             remove_orphans: true,
-            allow_empty_volumes: request.allow_empty_volumes,
+            allow_empty_volumes,
             ..Up::default()
         };
         let in_docker = Box::pin(hint::find(&context, &options, &before.observed)).await;
@@ -247,7 +261,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             return blocked(format!("would share its data: {error}"));
         } else if let Some(found) = in_docker.data() {
             return blocked(format!(
-                "would start without the data that Docker has ({found}): run `orc up --from-docker` first, or `orc source sync {name} --allow-empty-volumes`"
+                "would start without the data that Docker has ({found}): run `orc up --from-docker` first, or `orc source sync {name} --allow-empty-volumes --commit {commit:.12}`"
             ));
         }
         *phase = Phase::Build;
@@ -264,10 +278,10 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             hazards => hazards?,
         };
         hazards.extend(replaced_files(&project, &data));
-        if !hazards.is_empty() && !request.allow_empty_volumes {
+        if !hazards.is_empty() && !allow_empty_volumes {
             out::warnings(&hazards);
             return blocked(format!(
-                "would leave data behind: see `orc source logs {name}`, and confirm with `orc source sync {name} --allow-empty-volumes`"
+                "would leave data behind: see `orc source logs {name}`, and confirm with `orc source sync {name} --allow-empty-volumes --commit {commit:.12}`"
             ));
         }
         if moves {
@@ -321,7 +335,8 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             state.record.good().next()?,
         );
         let is_intact = state.running.services.iter().all(|(name, found)| {
-            (found.is_up || found.is_ready)
+            let serves = |service| project.must_keep_running(service, false);
+            (found.is_up || found.is_ready && !project.service(name).is_some_and(serves))
                 && !found.is_failing
                 && own
                     .services
