@@ -359,7 +359,9 @@ impl<'s, S: System> Sequence<'s, S> {
             } else {
                 "'example/busybox:1'"
             };
-            let process = if is_database {
+            let process = if service.fault == Fault::Exits {
+                "command: 'true'"
+            } else if is_database {
                 POSTGRES
             } else {
                 "command: sleep 9999, init: true"
@@ -388,7 +390,9 @@ impl<'s, S: System> Sequence<'s, S> {
                         Some(format!("{source}: {{x-orc-standby: {{interval: 5s}}}}"))
                     }
                     Data::Database | Data::Volume(_) => Some(format!("{source}: {{}}")),
-                    Data::Relative(_) | Data::Absolute(_) => None,
+                    Data::Relative(_) | Data::Absolute(_) | Data::Beside(_) | Data::AllBeside => {
+                        None
+                    }
                 });
                 let target = if is_database {
                     "/var/lib/postgresql/data"

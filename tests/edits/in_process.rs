@@ -112,7 +112,9 @@ impl Daemon {
             return Box::pin(self.push(options, directory, file)).await;
         }
         std::fs::create_dir_all(directory)?;
-        std::fs::write(directory.join("compose.yaml"), file)?;
+        if !matches!(command, Command::UnconfirmedDown) {
+            std::fs::write(directory.join("compose.yaml"), file)?;
+        }
         let mut project = Project::default();
         project.name = "shop".into();
         if !matches!(

@@ -9,6 +9,10 @@ pub(crate) enum Data {
     Volume(u32),
     Relative(u32),
     Absolute(u32),
+    /// In `../files`, as with Dokploy.
+    Beside(u32),
+    /// All of `../files`.
+    AllBeside,
     /// A volume. The service that mounts it runs PostgreSQL.
     Database,
 }
@@ -20,6 +24,8 @@ impl Data {
             Self::Volume(key) => format!("v{key}"),
             Self::Relative(key) => format!("d{key}"),
             Self::Absolute(key) => format!("a{key}"),
+            Self::Beside(key) => format!("b{key}"),
+            Self::AllBeside => "files".into(),
             Self::Database => "pg".into(),
         }
     }
@@ -30,6 +36,8 @@ impl Data {
             Self::Volume(_) | Self::Database => self.name(),
             Self::Relative(_) => format!("./{}", self.name()),
             Self::Absolute(_) => format!("{root}/{}", self.name()),
+            Self::Beside(_) => format!("../files/{}", self.name()),
+            Self::AllBeside => format!("../{}", self.name()),
         }
     }
 }
@@ -42,6 +50,8 @@ pub(crate) enum Fault {
     /// Unhealthy, with `failure_action: rollback`.
     RolledBack,
     NoImage,
+    /// Its command ends with status 0. Only a push notices that.
+    Exits,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -97,7 +107,7 @@ impl Model {
             Command::Push => {
                 let is_allowed = |(name, new): (&String, &Service)| {
                     let old = self.running.get(name).and_then(|old| old.data);
-                    let is_granted = !matches!(new.data, Some(Data::Absolute(_)))
+                    let is_granted = !matches!(new.data, Some(Data::Absolute(_) | Data::AllBeside))
                         || self.running.values().any(|old| old.data == new.data);
                     new.fault == Fault::None && is_granted && (old.is_none() || old == new.data)
                 };

@@ -1,7 +1,7 @@
 //! Mixes pushes to a Git source with the commands of a user who also has a checkout.
 
 use crate::generator::Sequence;
-use crate::model::{Data, Fault};
+use crate::model::{Data, Fault, Service};
 use crate::{Command, System};
 
 /// Like [`crate::run`].
@@ -9,6 +9,9 @@ pub fn run_with_pushes<S: System>(system: &mut S, seed: u64, rounds: u32) {
     let mut sequence = Sequence::new(system, seed);
     sequence.add_service();
     sequence.add_service();
+    let number = sequence.number();
+    sequence.service(&format!("s{number}")).data = Some(Data::Beside(number));
+    sequence.change_version(None);
     sequence.release_all();
     if !seed.is_multiple_of(3) {
         sequence.hand_over();
@@ -30,7 +33,8 @@ pub fn run_with_pushes<S: System>(system: &mut S, seed: u64, rounds: u32) {
 impl<S: System> Sequence<'_, S> {
     fn push_step(&mut self) {
         let (before, name, number) = (self.model.file.clone(), self.pick(), self.number());
-        match self.below(7) {
+        let is_beside = |service: &Service| matches!(service.data, Some(Data::Beside(_)));
+        match self.below(9) {
             0 => {
                 self.service(&name).fault =
                     [Fault::NoImage, Fault::Unhealthy, Fault::RolledBack][self.below(3)];
@@ -48,6 +52,10 @@ impl<S: System> Sequence<'_, S> {
                 *self.service(&format!("s{number}")) = before[&name].clone();
             }
             5 => return self.check(&Command::Push),
+            6 if before.values().any(is_beside) => {
+                self.service(&format!("s{number}")).data = Some(Data::AllBeside);
+            }
+            7 if S::IS_LAB => self.service(&name).fault = Fault::Exits,
             _ => self.service(&name).network ^= 1,
         }
         self.change_version(None);

@@ -181,7 +181,7 @@ impl System for Node<'_> {
             Command::Push => return self.push(directory, file),
             Command::Plan => format!("{compose} plan"),
             Command::Down => format!("{compose} down --remove-orphans"),
-            Command::UnconfirmedDown => format!("cd /; {COMPOSE} down -v"),
+            Command::UnconfirmedDown => return self.sh(&format!("cd /; {COMPOSE} down -v")),
             Command::Prune => {
                 for worker in self.workers {
                     self.host

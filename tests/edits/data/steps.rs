@@ -215,7 +215,9 @@ impl<S: DataSystem> Steps<'_, S> {
         let data = mounted[self.edits.below(mounted.len())];
         let swap = match data {
             Data::Volume(_) | Data::Database => "install.renamed",
-            Data::Relative(_) | Data::Absolute(_) => "restore.staged",
+            Data::Relative(_) | Data::Absolute(_) | Data::Beside(_) | Data::AllBeside => {
+                "restore.staged"
+            }
         };
         let source = data.source(&self.edits.system.root());
         self.replace(
