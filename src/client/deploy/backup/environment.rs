@@ -1,7 +1,7 @@
 //! Fits the snapshot of a project to another environment, which keeps its own definition, code and secrets.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use orc_archive::project::kind;
@@ -24,6 +24,7 @@ use crate::deploy::execute::ProjectContext;
 use crate::deploy::record;
 use crate::files::is_database;
 use crate::protection::definition;
+use crate::protection::environment::written_volumes;
 
 /// Lists the bind sources that clones have filled, which are therefore data.
 const CLONED_PATHS: &str = "./.orc/cloned";
@@ -83,11 +84,7 @@ pub async fn check_separate(
                     && paths.iter().any(|own| overlaps(own, &real(path)))
             }
             DataSource::Volume(name) | DataSource::SharedVolume(name) => {
-                is_same_server
-                    && own
-                        .volumes
-                        .values()
-                        .any(|volume| !volume.external && volume.name == *name)
+                is_same_server && written_volumes(own).any(|volume| volume.name == *name)
             }
         });
     Error::all(shared.map(|place| {
@@ -145,7 +142,7 @@ pub fn rewrite(snapshot: &mut Session, own: &Project) -> Result<()> {
         own,
     };
     let (mut paths, mut volumes) = (cloned_paths(own), BTreeSet::new());
-    let mut places = Vec::<(String, DataSource)>::new();
+    let (mut places, mut copies) = (Vec::new(), Vec::new());
     snapshot.retain_items(|item| {
         let is_code = original
             .paths
@@ -154,7 +151,7 @@ pub fn rewrite(snapshot: &mut Session, own: &Project) -> Result<()> {
         if is_code || item.source().is_none() {
             return false;
         }
-        let title = item.title();
+        let (title, source) = (item.title(), mapping.source(item));
         match mapping.place(item, &mut paths) {
             Ok(kind) => item.kind = kind,
             Err(reason) => {
@@ -162,16 +159,18 @@ pub fn rewrite(snapshot: &mut Session, own: &Project) -> Result<()> {
                 return false;
             }
         }
-        if let ItemKind::Volume { spec, .. } = &item.kind {
+        let place = if let ItemKind::Volume { spec, .. } = &item.kind {
             volumes.insert(spec.name.clone());
-            places.push((title, DataSource::Volume(spec.name.clone())));
+            DataSource::Volume(spec.name.clone())
         } else {
-            let path = join(&own.working_dir, &item.title());
-            places.push((title, DataSource::Path(path)));
-        }
+            DataSource::Path(join(&own.working_dir, &item.title()))
+        };
+        copies.extend(source.map(|source| (source, place.clone())));
+        places.push((title, place));
         true
     });
     check_distinct(&places)?;
+    out::warnings(&mapping.missed_mounts(&copies));
     if snapshot.manifest.items.is_empty() {
         return Err(Error::not_found(format!(
             "project {} has no data for this environment",
@@ -275,6 +274,49 @@ impl Mapping<'_> {
                     .collect()
             }
         }
+    }
+
+    /// Warnings about the mounts that will not show what they show in the original, although that is part of one of `copies`.
+    fn missed_mounts(&self, copies: &[(String, DataSource)]) -> Vec<String> {
+        let full = |place: &DataSource, rest: &Path| match place {
+            DataSource::Path(path) => path.join(rest),
+            DataSource::Volume(name) | DataSource::SharedVolume(name) => Path::new(name).join(rest),
+        };
+        let mut warnings = Vec::new();
+        for service in self.own.services.values() {
+            let old = self.original.compose["services"][&service.name]["volumes"].as_array();
+            for old in old.into_iter().flatten() {
+                let text = |value: &Value| PathBuf::from(value.as_str().unwrap_or_default());
+                let shown = text(&old["source"]).join(text(&old["volume"]["subpath"]));
+                let found = copies.iter().filter_map(|(source, place)| {
+                    Some((source, place, shown.strip_prefix(source).ok()?))
+                });
+                let (Some((source, place, rest)), Some(new)) = (
+                    found.min_by_key(|(.., rest)| rest.components().count()),
+                    service
+                        .volumes
+                        .iter()
+                        .find(|new| old["target"] == new.target),
+                ) else {
+                    continue;
+                };
+                let key = new.source.as_deref().unwrap_or_default();
+                let base = self.own.volumes.get(key).map_or(key, |volume| &volume.name);
+                let part = new
+                    .volume
+                    .as_ref()
+                    .and_then(|options| options.subpath.as_deref());
+                if old["read_only"] != true
+                    && Path::new(base).join(part.unwrap_or_default()) != full(place, rest)
+                {
+                    warnings.push(format!(
+                        "what service {} has at {} is not copied there: all of {source} goes to {place}",
+                        service.name, new.target
+                    ));
+                }
+            }
+        }
+        warnings
     }
 
     /// What the same service mounts at the same path, or else the volume with the same key. Adds a bind source to `paths`.

@@ -3,12 +3,14 @@
 //! The project's record has the protection too, so it holds however the project is selected.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use orc_base::{Error, Kind, Name, Result};
 use orc_compose::model::Project;
+use orc_compose::model::resources::Volume;
 use orc_compose::plan::Up;
-use orc_compose::record::data::DataSource;
-use orc_compose::record::{Record, paths};
+use orc_compose::record::Record;
+use orc_compose::record::data::{DataMount, DataSource, overlaps};
 use orc_compose::state::labels;
 use orc_host::container::ContainerFilter;
 use orc_terminal::{escape, out, prompt, terminal};
@@ -86,7 +88,7 @@ pub async fn confirm_replacement(
     yes: bool,
 ) -> Result<()> {
     confirm(context, effect, yes).await?;
-    let mut sources = written(context.project);
+    let mut sources = written(context.project, &[]);
     let record = read(context).await?;
     if record.environment.is_none() && !context.project.has_environments {
         return Ok(());
@@ -111,14 +113,48 @@ fn own_volumes(project: &Project) -> Vec<DataSource> {
         .collect()
 }
 
-/// What the project writes to, and another environment of the same files could too.
-fn written(project: &Project) -> Vec<DataSource> {
+/// The volumes that a service mounts writable.
+pub(crate) fn written_volumes(project: &Project) -> impl Iterator<Item = &Volume> {
+    let mounts = project
+        .services
+        .values()
+        .flat_map(|service| &service.volumes);
+    mounts
+        .filter(|mount| mount.kind == "volume" && !mount.read_only)
+        .filter_map(|mount| project.volumes.get(mount.source.as_ref()?))
+}
+
+/// A bind, an NFS export or a disk, which volumes of different names can share.
+fn device(options: &BTreeMap<String, String>) -> Option<DataSource> {
+    let path = options.get("device").filter(|path| path.contains('/'))?;
+    Some(DataSource::Path(path.into()))
+}
+
+/// What the project writes to, and another environment of the same files could too. Omits what `known` has.
+fn written(project: &Project, known: &[DataMount]) -> Vec<DataSource> {
+    let is_new = |source: &DataSource| known.iter().all(|old| !is_same(&old.place(), source));
+    let mut sources = Vec::new();
+    for volume in written_volumes(project) {
+        let name = DataSource::Volume(volume.name.clone());
+        if is_new(&name) {
+            sources.extend(device(&volume.driver_opts).into_iter().chain([name]));
+        }
+    }
     let services = project.services.values();
-    let binds = services.flat_map(|service| paths::binds(project, service));
+    let binds = services.flat_map(|service| &service.volumes);
     let paths = binds
-        .filter(|(_, mount)| !mount.read_only)
-        .map(|(path, _)| DataSource::Path(path.to_owned()));
-    paths.chain(own_volumes(project)).collect()
+        .filter(|mount| mount.kind == "bind" && !mount.read_only)
+        .filter_map(|mount| Some(DataSource::Path(mount.source.as_ref()?.into())));
+    sources.extend(paths.filter(is_new));
+    sources
+}
+
+fn is_same(one: &DataSource, other: &DataSource) -> bool {
+    use DataSource::{SharedVolume, Volume};
+    match (one, other) {
+        (Volume(one) | SharedVolume(one), Volume(other) | SharedVolume(other)) => one == other,
+        _ => one == other,
+    }
 }
 
 /// Asks if another project, which is protected, has its data in one of `sources`.
@@ -146,6 +182,23 @@ async fn confirm_shared(
     names.extend(copies.into_iter().flatten().map(|copy| copy.project));
     // After `down`, a project whose data is in directories has only its record.
     names.extend(context.project.sibling_names.clone());
+    // The checkout, and what is above it, has every environment's data.
+    let is_below = |path: &Path| !context.project.working_dir.starts_with(path);
+    let touches = |theirs: &DataSource| {
+        sources.iter().any(|own| match (own, theirs) {
+            (DataSource::Path(own), DataSource::Path(theirs)) if own != theirs => {
+                overlaps(own, theirs) && is_below(own) && is_below(theirs)
+            }
+            _ => is_same(own, theirs),
+        })
+    };
+    let is_shared = |mount: &&DataMount| {
+        let mut backing = volumes
+            .iter()
+            .filter(|volume| is_same(&mount.source, &DataSource::Volume(volume.name.clone())))
+            .filter_map(|volume| device(&volume.options));
+        touches(&mount.source) || backing.any(|device| touches(&device))
+    };
     for name in names
         .into_iter()
         .filter(|name| *name != context.project.name && name.parse::<Name>().is_ok())
@@ -153,13 +206,7 @@ async fn confirm_shared(
         let mut other = Project::default();
         other.name = name;
         let other = &context.with_project(&other);
-        if let Some(mount) = read(other)
-            .await?
-            .data
-            .mounts
-            .iter()
-            .find(|mount| sources.contains(&mount.source))
-        {
+        if let Some(mount) = read(other).await?.data.mounts.iter().find(is_shared) {
             confirm(other, &format!("{verb} its data in {mount}"), false).await?;
         }
     }
@@ -173,14 +220,7 @@ pub async fn confirm_release(context: &ProjectContext<'_>, up: &Up, yes: bool) -
     }
     let (project, record) = (context.project, read(context).await?);
     if project.has_environments {
-        let mut new = written(project);
-        new.retain(|source| {
-            record
-                .data
-                .mounts
-                .iter()
-                .all(|known| known.source != *source)
-        });
+        let new = written(project, &record.data.mounts);
         confirm_shared(context, &new, "writes to", yes).await?;
     }
     let selected = project.selected.as_ref().map(|own| &own.name);
