@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use orc_base::{Error, Result, os};
 use orc_commands::remote::dockerd;
+use orc_compose::model::Project;
+use orc_compose::model::service::Service;
 use orc_compose::plan::Up;
 use orc_compose::record::paths;
 use orc_compose::state::labels;
@@ -14,7 +16,7 @@ use orc_docker_api::dockerd::Source;
 use orc_host::volume::is_data_path;
 use orc_terminal::out;
 
-use crate::data::inventory;
+use crate::data::{inventory, journal};
 use crate::deploy::execute::ProjectContext;
 use crate::from_docker::survey::{belongs_to, label};
 use crate::handover::volumes::cluster_volumes;
@@ -44,7 +46,7 @@ impl Found {
     pub(crate) fn check_writer(&self) -> Result<()> {
         Error::all(self.writer.iter().map(|(container, path)| {
             Error::conflict(format!(
-                "Docker's container {container} is running on {path}: stop it, or take the project over with `{}`",
+                "Docker's container {container} is running on {path}: stop it, take the project over with `{}`, or share the data with `--allow-empty-volumes`",
                 self.command()
             ))
         }))
@@ -57,10 +59,11 @@ impl Found {
 }
 
 pub(crate) async fn find(context: &ProjectContext<'_>, up: &Up, observed: &Observed) -> Found {
+    if up.allow_empty_volumes {
+        return Found::default();
+    }
     let found = tokio::time::timeout(TIMEOUT, left_in_docker(context, up, observed)).await;
-    let mut found = found.ok().and_then(Result::ok).unwrap_or_default();
-    found.data.retain(|_| !up.allow_empty_volumes);
-    found
+    found.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 pub(crate) async fn check(
@@ -69,6 +72,10 @@ pub(crate) async fn check(
     observed: &Observed,
 ) -> Result<()> {
     let found = find(context, up, observed).await;
+    if found.writer.is_some() {
+        // That explains it better.
+        journal::check_start(context, false).await?;
+    }
     found.check_writer()?;
     if let Some(data) = found.data() {
         let advice = if found.has_own_data {
@@ -87,6 +94,24 @@ pub(crate) async fn check(
     Ok(())
 }
 
+/// Those of this host that a service writes its data to.
+fn directories<'p>(project: &'p Project, service: &'p Service) -> impl Iterator<Item = &'p Path> {
+    let mounts = service.volumes.iter().filter(|mount| !mount.read_only);
+    let paths = mounts.filter_map(|mount| {
+        let source = mount.source.as_ref()?;
+        match project.volumes.get(source) {
+            Some(volume) => volume.driver_opts.get("device"),
+            None => Some(source),
+        }
+    });
+    paths.map(Path::new).filter(|path| {
+        path.has_root()
+            && path.is_dir()
+            && is_data_path(path)
+            && !project.working_dir.starts_with(path)
+    })
+}
+
 async fn left_in_docker(
     context: &ProjectContext<'_>,
     up: &Up,
@@ -98,7 +123,7 @@ async fn left_in_docker(
     };
     let running = context.target.running(context, observed).await?;
     let (mut named, mut with_anonymous) = (BTreeSet::new(), BTreeSet::new());
-    let mut binds = Vec::new();
+    let (mut binds, mut written) = (Vec::new(), BTreeSet::new());
     let scope = up.scope(project)?;
     for service in scope
         .iter()
@@ -110,6 +135,7 @@ async fn left_in_docker(
                 .filter(|(_, mount)| !mount.read_only)
                 .map(|(path, mount)| (&service.name, path, &mount.target)),
         );
+        written.extend(directories(project, service).map(|path| (&service.name, path)));
         let mut mounts = service
             .volumes
             .iter()
@@ -134,7 +160,7 @@ async fn left_in_docker(
             with_anonymous.insert(service.name.as_str());
         }
     }
-    if named.is_empty() && with_anonymous.is_empty() && binds.is_empty() {
+    if named.is_empty() && with_anonymous.is_empty() && binds.is_empty() && written.is_empty() {
         return Ok(found);
     }
     let docker = dockerd::connect(&endpoint).await?;
@@ -175,21 +201,39 @@ async fn left_in_docker(
                 let Source::Path(old) = &mount.source else {
                     continue;
                 };
-                if real(old.as_ref()) != real(path) {
-                    found.data.extend((!is_known).then(|| old.clone()));
-                } else if container.is_running
-                    && mount.is_writable
-                    && path.is_dir()
-                    && is_data_path(path)
-                    && !project.working_dir.starts_with(path)
-                {
-                    found.writer = Some((container.name.clone(), old.clone()));
+                if !is_known && real(old.as_ref()) != real(path) {
+                    found.data.insert(old.clone());
                 }
             }
         }
     }
+    let volumes = docker.volumes().await?;
+    for (service, path) in written {
+        for twin in labelled(labels::SERVICE, service).await? {
+            let mut mounts = twin
+                .mounts
+                .iter()
+                .filter(|mount| twin.is_running && mount.is_writable);
+            let is_shared = mounts.any(|mount| {
+                let old = match &mount.source {
+                    Source::Path(old) => Some(old),
+                    Source::Volume(name) => {
+                        let volume = volumes.iter().find(|volume| volume.name == *name);
+                        volume.and_then(|volume| volume.options.get("device"))
+                    }
+                };
+                old.is_some_and(|old| real(old.as_ref()) == real(path))
+            });
+            if is_shared {
+                let name = label(&twin, labels::PROJECT).to_owned();
+                found.name = Some(name).filter(|name| *name != project.name);
+                found.writer = Some((twin.name, os::to_slash(path)));
+                return Ok(found);
+            }
+        }
+    }
     // A takeover keeps the names of volumes.
-    for volume in docker.volumes().await? {
+    for volume in volumes {
         if !volume.owns_data() || own.contains(&volume.name) {
             continue;
         }

@@ -81,7 +81,7 @@ impl Survey {
                 },
             );
         }
-        if self.containers.is_empty() && moves.volumes.is_empty() {
+        if self.containers.is_empty() && !self.has_stopped_project(project, &moves, up) {
             let names = BTreeSet::from_iter(
                 self.others
                     .iter()
@@ -91,7 +91,12 @@ impl Survey {
                 "check its address".to_owned()
             } else {
                 format!(
-                    "select one of its projects with `-p`: {}",
+                    "select one of its projects with {}: {}",
+                    if project.selected.is_some() {
+                        "the environment's `project_name`"
+                    } else {
+                        "`-p`"
+                    },
                     Vec::from_iter(names).join(", ")
                 )
             };
@@ -164,6 +169,21 @@ impl Survey {
         Ok(moves)
     }
 
+    /// Whether the volumes are what `docker compose down` has left, rather than those of a project with another name.
+    fn has_stopped_project(&self, project: &Project, moves: &Moves, up: &Up) -> bool {
+        let mut volumes = moves.volumes.keys().filter_map(|name| self.volume(name));
+        let is_twin = |other: &Container| {
+            Path::new(label(other, labels::WORKING_DIR)) == project.working_dir
+                || project.service(label(other, labels::SERVICE)).is_some()
+                    && other.mounts.iter().any(|mount| {
+                        matches!(&mount.source, Source::Volume(name) if moves.volumes.contains_key(name))
+                    })
+        };
+        volumes.any(|found| found.labels.get(labels::PROJECT) == Some(&project.name))
+            || !moves.volumes.is_empty()
+                && (up.allow_empty_volumes || !self.others.iter().any(is_twin))
+    }
+
     /// Warnings about the containers that share a network with the project, such as a reverse proxy.
     fn neighbours(&self) -> impl Iterator<Item = String> {
         let networks = self.containers.iter().flat_map(|one| one.endpoints.keys());
@@ -232,6 +252,13 @@ impl Survey {
                     if !mount.is_writable && old != new && is_missing(project, new.as_ref()) =>
                 {
                     moves.losses.insert(format!("service {key}: {target} is {old} in Docker, but this checkout has nothing in {new}"));
+                }
+                (Source::Path(old), Some(new))
+                    if !mount.is_writable
+                        && old != new
+                        && !Path::new(new).starts_with(&project.working_dir) =>
+                {
+                    moves.warnings.push(replaced(old, new));
                 }
                 (Source::Path(old), _) if !mount.is_writable || !is_data_path(old.as_ref()) => {}
                 (Source::Path(old), Some(new)) => binds.push((new.into(), old.clone())),

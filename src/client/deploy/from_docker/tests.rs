@@ -193,6 +193,18 @@ fn without_containers_an_empty_start_is_a_loss() {
 }
 
 #[test]
+fn a_shared_volume_does_not_identify_the_project() {
+    let mut survey = survey(Vec::new());
+    let mut twin = container("db", "1", "shop_db");
+    twin.labels.insert(labels::PROJECT.into(), "shop-x1".into());
+    twin.mounts[0].is_writable = false;
+    survey.others.push(twin);
+    let project = project("'db:/data'", "db: {external: true, name: shop_db}");
+    let error = survey.moves(&project, &Up::default()).unwrap_err();
+    assert!(error.to_string().ends_with("`-p`: shop-x1"), "{error}");
+}
+
+#[test]
 fn one_tag_cannot_stand_for_two_versions() {
     let containers = [("db", "15"), ("copy", "16")].map(|(service, version)| Container {
         image: "db".into(),

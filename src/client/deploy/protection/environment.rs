@@ -103,10 +103,11 @@ pub async fn confirm_removal(context: &ProjectContext<'_>, yes: bool) -> Result<
     confirm_shared(context, &own_volumes(context.project), "deletes", yes).await
 }
 
-/// Those whose fixed `name` is the same in every environment.
+/// Those that another environment may have too. A fixed `name` may be the default name in this project.
 fn own_volumes(project: &Project) -> Vec<DataSource> {
     let named = project.volumes.iter().filter(|(key, volume)| {
-        !volume.external && volume.name != format!("{}_{key}", project.name)
+        !volume.external
+            && (project.has_environments || volume.name != format!("{}_{key}", project.name))
     });
     named
         .map(|(_, volume)| DataSource::Volume(volume.name.clone()))
