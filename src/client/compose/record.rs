@@ -56,4 +56,7 @@ pub struct Record {
     pub data: data::Inventory,
     /// The services that had run to their end when they were last seen.
     pub completed: std::collections::BTreeSet<String>,
+    /// The command gets a revision of its own, even if it changes nothing.
+    #[serde(skip)]
+    pub keeps_latest: bool,
 }

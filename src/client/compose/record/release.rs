@@ -145,7 +145,7 @@ impl Record {
         };
         let is_continued = latest.outcome.is_good()
             || [Outcome::Created, revision.outcome].contains(&latest.outcome);
-        if is_continued && revision.is_same_state(latest, before) {
+        if is_continued && !self.keeps_latest && revision.is_same_state(latest, before) {
             // Whoever changes a revision with a kubeconfig becomes its author.
             let is_trusted = latest.author.is_none() && revision.author.is_none();
             let is_linked =

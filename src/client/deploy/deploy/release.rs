@@ -9,6 +9,7 @@ use orc_compose::plan::{Plan, Recreate, Up};
 use orc_compose::record::{Location, Outcome, Record, Revision, Running};
 use orc_compose::stack::sidecars::with_sidecars;
 use orc_compose::state::task_containers;
+use orc_docker_api::sources::is_in_checkout;
 
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::failed_update::{roll_back_failed, roll_back_release};
@@ -127,6 +128,13 @@ impl RecordedState {
             .take()
             .filter(|last| last.protected)
             .or(environment.clone());
+        // Only a source can replay its revisions, which it knows by their directory.
+        self.record.keeps_latest = !is_in_checkout(&intent.working_dir)
+            && self
+                .record
+                .revisions
+                .last()
+                .is_some_and(|latest| is_in_checkout(&latest.working_dir));
         let before = self.running.clone();
         // A revision that failed on its certificate or did not settle can succeed without starting anything. One that lacks a hook cannot.
         let services = || context.project.services.values();

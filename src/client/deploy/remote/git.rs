@@ -24,6 +24,8 @@ const SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The limit on both the fetched packs and the total size of a commit's files.
 const MAX_BYTES: u64 = 1 << 30;
 const MAX_FILES: usize = 100_000;
+/// How far back on each branch a commit is looked for, if the server does not send it alone.
+const SEARCH_DEPTH: &str = "--depth=500";
 /// The limit on the output that is read from git.
 const MAX_OUTPUT_BYTES: u64 = 32 << 20;
 const MAX_ERROR_CHARS: usize = 500;
@@ -155,28 +157,38 @@ fn is_object_id(text: &str) -> bool {
 
 async fn check_out(tree: &Path, url: &str, resolved: &ResolvedRef) -> Result<()> {
     git(tree, &["init", "--quiet", "--template="], None).await?;
-    let fetch = [
-        "fetch",
-        "--quiet",
-        "--depth=1",
-        "--no-tags",
-        "--no-recurse-submodules",
-    ];
-    let fetch = [&fetch[..], &["--", url, &resolved.name]].concat();
-    git(tree, &fetch, Some(tree)).await?;
-    let verify = ["rev-parse", "--verify", "--quiet", "FETCH_HEAD"];
-    let fetched = git(tree, &verify, None).await?;
-    if fetched.trim() != resolved.object {
-        return Err(Error::unavailable(format!(
-            "`{}` moved from {} to {} during the fetch: try again",
-            resolved.name,
-            resolved.object,
-            fetched.trim()
-        )));
+    let fetch = async |depth: &str, name: &str| {
+        let flags = ["--quiet", depth, "--no-tags", "--no-recurse-submodules"];
+        let args = [&["fetch"], &flags[..], &["--", url, name]].concat();
+        git(tree, &args, Some(tree)).await
+    };
+    let verify =
+        async |name: &str| git(tree, &["rev-parse", "--verify", "--quiet", name], None).await;
+    let object = resolved.object.as_str();
+    match fetch("--depth=1", &resolved.name).await {
+        // Without protocol version 2, which many SSH servers lack, only the tip of a ref can be requested.
+        Err(error) if resolved.name == object => {
+            let search = async {
+                fetch(SEARCH_DEPTH, "+refs/heads/*:refs/remotes/origin/*").await?;
+                verify(&format!("{object}^{{commit}}")).await
+            };
+            search.await.map_err(|_| error)?;
+        }
+        fetched => {
+            fetched?;
+            let fetched = verify("FETCH_HEAD").await?;
+            if fetched.trim() != object {
+                return Err(Error::unavailable(format!(
+                    "`{}` moved from {object} to {} during the fetch: try again",
+                    resolved.name,
+                    fetched.trim()
+                )));
+            }
+        }
     }
-    let listing = ["ls-tree", "-r", "-l", "--full-tree", "-z", "FETCH_HEAD"];
+    let listing = ["ls-tree", "-r", "-l", "--full-tree", "-z", object];
     check_size(&git(tree, &listing, None).await?)?;
-    let args = ["checkout", "--quiet", "--detach", "FETCH_HEAD"];
+    let args = ["checkout", "--quiet", "--detach", object];
     git(tree, &args, None).await.map(drop)
 }
 

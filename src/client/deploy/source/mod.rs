@@ -6,5 +6,6 @@
 pub mod checkout;
 pub mod control;
 mod digest;
+mod hazards;
 pub mod job;
 pub mod release;

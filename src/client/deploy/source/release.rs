@@ -1,13 +1,10 @@
 //! Releases a commit, and returns to the last good release if that fails. The caller holds the project's lock throughout.
 
-use std::path::Path;
-
 use orc_base::units::format_duration;
 use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::{BuildPolicy, Up};
-use orc_compose::record::data::{DataSource, Inventory};
 use orc_compose::record::{Outcome, Record, Revision, Running, untrusted};
 use orc_docker_api::sources::{Action, Deployed, Report, Request, Run, Status, is_in_checkout};
 use orc_terminal::{escape, out};
@@ -17,10 +14,9 @@ use crate::deploy::execute::ProjectContext;
 use crate::deploy::release::amend;
 use crate::deploy::state::RecordedState;
 use crate::deploy::{record, rollback, up};
-use crate::files::is_database;
 use crate::from_docker::hint;
 use crate::source::checkout::{Checkout, allow_flags};
-use crate::source::digest;
+use crate::source::{digest, hazards};
 use crate::target::location::Location;
 use crate::target::{commands, select};
 
@@ -57,29 +53,6 @@ pub(super) fn check_environment(project: &Project, record: &Record) -> Result<()
             project.name, last.name
         ))
     }))
-}
-
-/// The writable files of a user's checkout that the commit's would replace. Those on another node may differ.
-fn replaced_files<'a>(project: &'a Project, data: &'a Inventory) -> impl Iterator<Item = String> {
-    data.mounts.iter().filter_map(|mount| {
-        let (DataSource::Path(old), new) = (&mount.source, mount.path_in(project)?) else {
-            return None;
-        };
-        let is_replaced = !mount.service.is_empty()
-            && project.relative_binds.contains(&new)
-            && new.is_file()
-            && !is_database(&new);
-        let size = |path: &Path| path.metadata().ok().map(|file| file.len());
-        let differs = || {
-            !mount.nodes.contains("")
-                || old.is_file()
-                    && (size(old) != size(&new)
-                        || std::fs::read(old).ok() != std::fs::read(&new).ok())
-        };
-        (is_replaced && differs()).then(|| {
-            format!("the commit's file would replace {mount}: commit that version, or add it with `--with-file`")
-        })
-    })
 }
 
 /// A release that did not happen must not decide what the next one finds under a tag.
@@ -277,7 +250,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             Err(error) if error.kind() == orc_base::Kind::Conflict => vec![error.to_string()],
             hazards => hazards?,
         };
-        hazards.extend(replaced_files(&project, &data));
+        hazards.extend(hazards::find(&project, &data));
         if !hazards.is_empty() && !allow_empty_volumes {
             out::warnings(&hazards);
             return blocked(format!(
@@ -362,13 +335,18 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             .chain(deployed.map(|deployed| &deployed.commit))
     }
 
-    async fn checkout_of(&self, revision: &Revision) -> Project {
+    /// Only if the alternative is an outage may the secrets of another commit stand in.
+    async fn checkout_of(&self, revision: &Revision, is_restore: bool) -> Result<Project> {
+        let needs_own = !is_restore && revision.file()?.get("secrets").is_some();
         for commit in self
             .commits(revision)
             .filter(|_| is_in_checkout(&revision.working_dir))
         {
             match self.load(commit).await {
-                Ok(project) => return project,
+                Ok(project) => return Ok(project),
+                Err(error) if needs_own => {
+                    return Err(error.within(format!("read the secrets of commit {commit:.12}")));
+                }
                 Err(error) => out::warning(&format!(
                     "cannot use the secrets of commit {commit:.12}: {error}"
                 )),
@@ -381,7 +359,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             (project.environment, project.selected) =
                 (failed.project.environment, failed.project.selected);
         }
-        project
+        Ok(project)
     }
 
     async fn replay(
@@ -390,7 +368,9 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         request: &Request,
         phase: &mut Phase,
     ) -> Result<Report> {
-        let project = self.checkout_of(revision).await;
+        let project = self
+            .checkout_of(revision, request.revision.is_none())
+            .await?;
         // A failed release may have moved the project.
         let target = select::open(
             self.context.connection,

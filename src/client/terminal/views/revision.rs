@@ -45,10 +45,20 @@ pub fn row(revision: &Revision, previous: Option<&Revision>, now: Time) -> Row {
 /// Summarizes the changed services, e.g. `web (image), db (new)`.
 fn changes(revision: &Revision, previous: Option<&Revision>) -> String {
     let changes = revision.changes(previous);
-    let parts: Vec<String> = changes
+    let mut parts: Vec<String> = changes
         .iter()
         .map(|(service, fields)| format!("{service} ({})", fields.join(", ")))
         .collect();
+    // A revision does not store its secrets.
+    if let Some(previous) = previous.filter(|_| parts.is_empty()) {
+        let replaced = revision.services.iter().filter(|(name, new)| {
+            let old = previous.services.get(*name);
+            let old = old.and_then(|old| old.fingerprint.as_ref());
+            old.zip(new.fingerprint.as_ref())
+                .is_some_and(|(old, new)| old != new)
+        });
+        parts.extend(replaced.map(|(name, _)| format!("{name} (replaced)")));
+    }
     match parts.is_empty() {
         true => "no container changes".into(),
         false => parts.join(", "),
