@@ -5,6 +5,7 @@
 use std::ffi::CString;
 
 use orc_base::{Error, Result};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::sys::linux;
@@ -52,10 +53,22 @@ impl Program {
                 Errno::NOENT | Errno::NOTDIR if self.candidates.len() > 1 => {}
                 // Found but not executable: remember the error and continue, as a shell does.
                 Errno::ACCESS if self.candidates.len() > 1 => last_error = Errno::ACCESS,
-                errno => return exec_error(&self.name, errno, exists(candidate)),
+                errno => return self.explain(errno, std::slice::from_ref(candidate)),
             }
         }
-        exec_error(&self.name, last_error, false)
+        self.explain(last_error, &self.candidates)
+    }
+
+    fn explain(&self, errno: Errno, tried: &[CString]) -> Error {
+        let found = tried.iter().find(|path| exists(path));
+        let error = exec_error(&self.name, errno, found.is_some());
+        match found
+            .filter(|_| errno == Errno::NOENT)
+            .and_then(interpreter_hint)
+        {
+            Some(hint) => Error::new(error.kind(), format!("{error}: {hint}")),
+            None => error,
+        }
     }
 }
 
@@ -96,6 +109,26 @@ fn exec_error(name: &str, errno: Errno, exists: bool) -> Error {
         other => other.into(),
     };
     error.within(format!("exec `{truncated}`"))
+}
+
+/// Describes the `#!` line of a script. The kernel reads at most 256 bytes of it.
+fn interpreter_hint(path: &CString) -> Option<String> {
+    let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
+    let file = rustix::fs::open(path.as_c_str(), flags, Mode::empty()).ok()?;
+    let mut start = [0; 256];
+    let length = rustix::io::read(&file, &mut start).ok()?;
+    let text = String::from_utf8_lossy(start[..length].strip_prefix(b"#!")?);
+    let name = text
+        .trim_start_matches([' ', '\t'])
+        .split([' ', '\t', '\n'])
+        .next()?;
+    Some(match name.strip_suffix('\r') {
+        Some(name) => format!(
+            "`#!{}` ends with a carriage return, so convert the script's line endings from CRLF to LF",
+            name.escape_debug()
+        ),
+        None => format!("the script needs `{}`", name.escape_debug()),
+    })
 }
 
 fn exists(path: &CString) -> bool {

@@ -51,6 +51,7 @@ async fn explains_exec_failures(fixture: Fixture) {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
     };
     script("no-interpreter", "#!/bin/nothing\n", 0o755);
+    script("bin/crlf", "#!/bin/sh\r\n", 0o755);
     script("no-program", "\u{1}\u{2}\u{3}", 0o755);
     script("no-permission", "#!/bin/sh\n", 0o644);
     for (program, kind, text) in [
@@ -67,7 +68,12 @@ async fn explains_exec_failures(fixture: Fixture) {
         (
             "/no-interpreter",
             Kind::NotFound,
-            "its interpreter or dynamic loader does not",
+            "its interpreter or dynamic loader does not: the script needs `/bin/nothing`",
+        ),
+        (
+            "crlf",
+            Kind::NotFound,
+            "`#!/bin/sh` ends with a carriage return",
         ),
         ("/no-permission", Kind::Denied, "permission denied"),
         ("/etc", Kind::Denied, "permission denied"),
