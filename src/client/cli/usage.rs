@@ -1,11 +1,13 @@
 //! Parses the command line, and turns clap's errors into one-line messages.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use clap::builder::{BoolishValueParser, ValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, ArgMatches, Command, Error};
 use orc_base::{Result, spelling};
+use orc_compose::load::files::COMPOSE_FILES;
 use orc_terminal::error;
 
 use crate::unsupported;
@@ -136,12 +138,14 @@ fn explain(error: &Error, command: &Command, args: &[OsString]) -> (String, Vec<
     let tips = lines.filter_map(|line| line.trim().strip_prefix("tip: "));
     // clap's "to pass … as a value" tip is misleading more often than helpful.
     let mut tips = tips.filter(|tip| !tip.contains("to pass")).peekable();
+    // They beat clap's guesses, which only look similar.
+    if let Some(advice) =
+        compose_advice(command, &path, error).or(flag_advice(command, &path, error))
+    {
+        return (format!("{line}; {advice}; {help_hint}"), path);
+    }
     if let (None, Some(suggestion)) = (tips.peek(), nearest_command(command, &path, error)) {
         line.push_str(&format!("; did you mean `{suggestion}`?"));
-    }
-    if matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::String(flag)) if flag == "--kubeconfig")
-    {
-        line.push_str("; put it before the command");
     }
     for tip in tips {
         line.push_str(&format!("; {}", tip.replace('\'', "`")));
@@ -182,6 +186,52 @@ fn path_from_args(command: &Command, args: &[OsString]) -> Vec<String> {
     path
 }
 
+/// Names the Compose command for a top-level one that is unknown, or that lacks its container or image in a project.
+fn compose_advice(command: &Command, path: &[String], error: &Error) -> Option<String> {
+    let name = match (error.get(ContextKind::InvalidSubcommand), path) {
+        (Some(ContextValue::String(name)), [_]) if name == "deploy" => "up",
+        (Some(ContextValue::String(name)), [_]) => name,
+        (_, [_, name])
+            if error.kind() == ErrorKind::MissingRequiredArgument
+                && COMPOSE_FILES.iter().any(|file| Path::new(file).is_file()) =>
+        {
+            name
+        }
+        _ => return None,
+    };
+    let found = command.find_subcommand("compose")?.find_subcommand(name)?;
+    Some(format!("did you mean `compose {}`?", found.get_name()))
+}
+
+/// Says where a flag goes that is on the wrong side of the command.
+fn flag_advice(command: &Command, path: &[String], error: &Error) -> Option<String> {
+    let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else {
+        return None;
+    };
+    let flag = flag
+        .split('=')
+        .next()
+        .filter(|_| error.kind() == ErrorKind::UnknownArgument)?;
+    let has_flag = |command: &Command, with_short: bool| {
+        command.get_arguments().any(|arg| {
+            arg.get_long()
+                .is_some_and(|long| flag == format!("--{long}"))
+                || with_short
+                    && arg
+                        .get_short()
+                        .is_some_and(|short| flag == format!("-{short}"))
+        })
+    };
+    if path.len() == 1 {
+        has_flag(command.find_subcommand("compose")?, true)
+            .then(|| format!("put it after the command, as in `orc up {flag}`"))
+    } else {
+        // A letter such as `-v` has many meanings.
+        has_flag(command, matches!(flag, "-c" | "-H"))
+            .then(|| "put it before the command".to_owned())
+    }
+}
+
 /// Suggests a command for an unknown one, for when clap has no suggestion.
 fn nearest_command(command: &Command, path: &[String], error: &Error) -> Option<String> {
     let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidSubcommand) else {
@@ -191,12 +241,6 @@ fn nearest_command(command: &Command, path: &[String], error: &Error) -> Option<
         .iter()
         .skip(1)
         .try_fold(command, |current, word| current.find_subcommand(word))?;
-    if group
-        .find_subcommand("compose")
-        .is_some_and(|compose| compose.find_subcommand(unknown).is_some())
-    {
-        return Some(format!("compose {unknown}"));
-    }
     let known = group.get_subcommands().map(Command::get_name);
     spelling::nearest(unknown, known).map(str::to_owned)
 }
@@ -302,6 +346,30 @@ mod tests {
             "invalid value `99999999999999999999` for `--cpu-shares <WEIGHT>`: value is too large; see `orc run --help`",
         );
         check("xyzzy", "unrecognized subcommand `xyzzy`; see `orc --help`");
+    }
+
+    #[test]
+    fn misplaced_words_get_directions() {
+        check(
+            "-f x.yaml up",
+            "unexpected argument `-f` found; put it after the command, as in `orc up -f`; see `orc --help`",
+        );
+        check(
+            "up --context prod",
+            "unexpected argument `--context` found; put it before the command; see `orc up --help`",
+        );
+        for (word, meant) in [
+            ("scale", "scale"),
+            ("deploy", "up"),
+            ("rollback", "rollback"),
+        ] {
+            check(
+                word,
+                &format!(
+                    "unrecognized subcommand `{word}`; did you mean `compose {meant}`?; see `orc --help`"
+                ),
+            );
+        }
     }
 
     #[test]
