@@ -46,6 +46,20 @@ zip_file() {
     (cd "$root" && find "$name" -type f | sort | TZ=UTC zip -q -X -@ "$out/$name.zip")
 }
 
+# A link to a file that is only in the source tree becomes its text and that path.
+manual() { # DIRECTORY
+    local page link
+    mkdir -p "$1"
+    cp -R README.md CHANGELOG.md SECURITY.md LICENSE-* docs compose-examples kubernetes-examples "$1"
+    rm "$1"/compose-examples/{demo.sh,*/expect.txt}
+    chmod -R u=rwX,go=rX "$1"
+    while IFS=: read -r page link; do
+        link=${link:2:-1}
+        [ -e "$(dirname "$page")/${link%%#*}" ] ||
+            sed -i "s|\[\([^]]*\)\]($link)|\1 (\`${link##*../}\` in the source)|g" "$page"
+    done < <(grep -roE --include='*.md' '\]\([^):#][^):]*\)' "$1" | sort -u)
+}
+
 rpm_package() {
     rm -f "$out"/orc-*."$architecture.rpm"
     rpmbuild -bb --quiet --target "$architecture-linux" --define "_topdir $work/rpm" --define "_dbpath $work/rpm/db" \
@@ -68,8 +82,7 @@ deb_package() {
 }
 
 mkdir -p "$out" "$share"/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
-install -D -m 644 -t "$share/doc/orc" README.md CHANGELOG.md
-find docs -name '*.md' -exec install -D -m 644 {} "$share/doc/orc/{}" \;
+manual "$share/doc/orc"
 cat LICENSE-MIT LICENSE-APACHE src/client/dashboard/dist/licenses.txt >"$share/doc/orc/copyright"
 "$host_binary" man "$share/man/man1" >/dev/null
 gzip -9n "$share"/man/man1/*
