@@ -79,6 +79,11 @@ fn hello() {
 }
 
 #[test]
+fn production() {
+    check_example(&Lab::with_busybox("production"), "production");
+}
+
+#[test]
 fn health() {
     check_example(&Lab::with_busybox("health"), "health");
 }

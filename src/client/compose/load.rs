@@ -381,8 +381,10 @@ fn check_remote_paths(
 fn parse_files(reader: &mut Reader<'_>, files: &[PathBuf]) -> Result<Vec<Vec<Node>>> {
     let mut documents = Vec::with_capacity(files.len());
     let mut first_error = None;
-    for file in files {
-        match reader.parse(file) {
+    for (index, file) in files.iter().enumerate() {
+        let may_be_empty =
+            index + 1 < files.len() || documents.iter().any(|found: &Vec<Node>| !found.is_empty());
+        match reader.parse_file(file, may_be_empty) {
             Ok(found) => documents.push(found),
             Err(error) if first_error.is_some() => {
                 reader.context.diagnostics.add(&Span::default(), error)?;

@@ -7,6 +7,7 @@
 pub(crate) mod build;
 pub(crate) mod command;
 pub(crate) mod deploy;
+pub(crate) mod extensions;
 pub(crate) mod notation;
 pub(crate) mod root;
 pub(crate) mod service;

@@ -11,9 +11,8 @@ use crate::load::extensions::{ENVIRONMENTS, suggestion};
 use crate::load::interpolate::Interpolation;
 use crate::load::reader::Reader;
 use crate::model::environment::Environment;
+use crate::spec::extensions::ENVIRONMENT;
 use crate::yaml::node::{FieldPath, Map, Node, Span, Value};
-
-const KEYS: [&str; 5] = ["context", "env_files", "files", "project_name", "protected"];
 
 /// What `--env-name` selects.
 #[derive(Debug, Clone, Default)]
@@ -51,10 +50,13 @@ impl Definitions {
                 let field_path = section.key(&name);
                 let keys = self.0.entry(name.clone()).or_default();
                 for (key, entry) in mapping(&entry.node, &field_path)? {
-                    if KEYS.contains(&key.as_str()) {
+                    if ENVIRONMENT.names().contains(&key.as_str()) {
                         keys.insert(key, (file.to_owned(), entry.node));
                     } else if !key.starts_with("x-") {
-                        let text = format!("unknown key `{key}`: {}", suggestion(&key, &KEYS));
+                        let text = format!(
+                            "unknown key `{key}`: {}",
+                            suggestion(&key, &ENVIRONMENT.names())
+                        );
                         return Err(field_path.error(&entry.key, text));
                     }
                 }

@@ -5,18 +5,15 @@ use std::fmt::Display;
 
 use orc_base::schedule::Schedule;
 use orc_base::{Result, spelling};
-use orc_host::ingress::settings::{
-    BackendTrust, BasicAuth, Breaker, Canary, ClientCertificate, Cors, Fallback, ForwardAuth,
-    RateLimit, RouteSettings,
-};
+use orc_host::ingress::settings::RouteSettings;
 use orc_host::swarm::autoscale::{self, Autoscale};
-use serde::de::{self, DeserializeOwned, Visitor};
 
 use crate::load::diagnostics::Diagnostics;
 use crate::model::outdated::{OUTDATED, OutdatedSettings};
 use crate::model::protection::{self, BACKUP, BackupHooks, BackupSettings, STANDBY, STORAGE};
 use crate::model::schedule::ScheduleSettings;
 use crate::output::render::json;
+use crate::spec::extensions::{self as table, EXTENSIONS, Place};
 use crate::yaml::node::{Entry, FieldPath, Map, Node, Span};
 
 const PREFIX: &str = "x-orc-";
@@ -30,20 +27,31 @@ const SHARED: &str = "x-orc-shared";
 /// On a secret or config. The user sets `false` to pass the file on as it is. The loader sets `true`, so that a
 /// rollback which cannot read the file does not mount the server's encrypted copy.
 pub(crate) const SOPS: &str = "x-orc-sops";
-const KEYS: [&str; 12] = [
-    AUTOSCALE,
-    BACKUP,
-    ENVIRONMENTS,
-    IDENTITY,
-    LINT,
-    OUTDATED,
-    ROUTE,
-    SCHEDULE,
-    SHARED,
-    SOPS,
-    STANDBY,
-    STORAGE,
+/// Only a response has them, so a route that expects them in the request matches nothing.
+const RESPONSE_HEADERS: [&str; 9] = [
+    "access-control-allow-origin",
+    "content-security-policy",
+    "permissions-policy",
+    "referrer-policy",
+    "set-cookie",
+    "strict-transport-security",
+    "x-content-type-options",
+    "x-frame-options",
+    "x-robots-tag",
 ];
+
+fn place_of(parent: &FieldPath<'_>) -> Option<Place> {
+    let text = parent.to_string();
+    let is_source = matches!(text.split_once('.'), Some(("secrets" | "configs", _)));
+    [
+        (Place::Top, parent.is_root()),
+        (Place::Service, parent.is_service()),
+        (Place::Volume, parent.is_volume()),
+        (Place::SecretOrConfig, is_source),
+    ]
+    .into_iter()
+    .find_map(|(place, is_there)| is_there.then_some(place))
+}
 
 /// Returns a warning for a key that looks like an orc extension but has no effect under `parent`.
 pub(crate) fn unknown_key_warning(
@@ -51,37 +59,26 @@ pub(crate) fn unknown_key_warning(
     entry: &Entry,
     parent: &FieldPath<'_>,
 ) -> Option<String> {
-    let hint = if KEYS.contains(&key) {
-        let (is_allowed, place) = match key {
-            BACKUP => (
-                parent.is_root() || parent.is_service() || parent.is_volume(),
-                "at the top level",
-            ),
-            ENVIRONMENTS | OUTDATED => (parent.is_root(), "at the top level"),
-            SOPS => (
-                matches!(
-                    parent.to_string().split_once('.'),
-                    Some(("secrets" | "configs", _))
-                ),
-                "under an entry of the top-level `secrets` or `configs`",
-            ),
-            STANDBY | STORAGE => (
-                parent.is_volume(),
-                "under an entry of the top-level `volumes`",
-            ),
-            _ => (
-                parent.is_service() || key == LINT && parent.is_root(),
-                "directly under a service",
-            ),
-        };
-        if is_allowed {
-            return None;
-        }
-        format!("it belongs {place}")
-    } else if key.replace('_', "-").starts_with(PREFIX) {
-        suggestion(key, &KEYS)
-    } else {
+    if !key.replace('_', "-").starts_with(PREFIX) {
         return None;
+    }
+    let forms = EXTENSIONS.iter().filter(|(_, known)| known.name == key);
+    let places = Vec::from_iter(forms.map(|(place, _)| *place));
+    if place_of(parent).is_some_and(|place| places.contains(&place)) {
+        return None;
+    }
+    let hint = match places.first() {
+        Some(Place::Top) => "it belongs at the top level".to_owned(),
+        Some(Place::Service) => "it belongs directly under a service".to_owned(),
+        Some(Place::Volume) => "it belongs under an entry of the top-level `volumes`".to_owned(),
+        Some(Place::SecretOrConfig) => {
+            "it belongs under an entry of the top-level `secrets` or `configs`".to_owned()
+        }
+        None => {
+            let mut names = Vec::from_iter(EXTENSIONS.iter().map(|(_, known)| known.name));
+            names.dedup();
+            suggestion(key, &names)
+        }
     };
     Some(parent.message(&entry.key, format!("`{key}` is ignored: {hint}")))
 }
@@ -281,20 +278,25 @@ impl Checker<'_> {
     }
 
     fn check_route(&mut self, node: &Node, field_path: &FieldPath<'_>) -> Result<()> {
-        let mut is_valid = self.check_keys(Some(node), field_path, fields::<RouteSettings>())?;
-        for (key, known) in [
-            ("backend_tls", fields::<BackendTrust>()),
-            ("basic_auth", fields::<BasicAuth>()),
-            ("breaker", fields::<Breaker>()),
-            ("canary", fields::<Canary>()),
-            ("client_certificate", fields::<ClientCertificate>()),
-            ("cors", fields::<Cors>()),
-            ("fallback", fields::<Fallback>()),
-            ("forward_auth", fields::<ForwardAuth>()),
-            ("rate_limit", fields::<RateLimit>()),
-            ("tls", &["secret"]),
-        ] {
-            is_valid &= self.check_keys(node.get(key), &field_path.key(key), known)?;
+        let mut is_valid = self.check_keys(Some(node), field_path, &table::ROUTE.names())?;
+        for key in table::ROUTE
+            .keys()
+            .iter()
+            .filter(|key| !key.kind.keys().is_empty())
+        {
+            is_valid &= self.check_keys(
+                node.get(key.name),
+                &field_path.key(key.name),
+                &key.kind.names(),
+            )?;
+        }
+        for (name, entry) in entries(node.get("headers")) {
+            if RESPONSE_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
+                let text = format!(
+                    "only requests that have `{name}` match this route: did you mean `response_headers`?"
+                );
+                self.warn(&field_path.key("headers"), &entry.key, text);
+            }
         }
         let routes = match RouteSettings::parse_all(&vec![json(node)].into()) {
             Ok(routes) => routes,
@@ -353,7 +355,7 @@ impl Checker<'_> {
     }
 
     fn check_schedule(&mut self, node: &Node, field_path: &FieldPath<'_>) -> Result<()> {
-        if !self.check_keys(Some(node), field_path, &["cron", "timezone"])? {
+        if !self.check_keys(Some(node), field_path, &table::SCHEDULE.names())? {
             return Ok(());
         }
         let Ok(settings) = serde_json::from_value::<ScheduleSettings>(json(node)) else {
@@ -413,36 +415,4 @@ impl Checker<'_> {
         }
         Ok(())
     }
-}
-
-/// The keys of a struct, which its derived `Deserialize` passes to the deserializer.
-fn fields<T: DeserializeOwned>() -> &'static [&'static str] {
-    struct Fields(&'static [&'static str]);
-
-    impl<'de> de::Deserializer<'de> for &mut Fields {
-        type Error = de::value::Error;
-
-        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
-            Err(de::Error::custom("no value"))
-        }
-
-        fn deserialize_struct<V: Visitor<'de>>(
-            self,
-            _: &'static str,
-            fields: &'static [&'static str],
-            visitor: V,
-        ) -> Result<V::Value, Self::Error> {
-            self.0 = fields;
-            self.deserialize_any(visitor)
-        }
-
-        serde::forward_to_deserialize_any! {
-            bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct
-            newtype_struct seq tuple tuple_struct map enum identifier ignored_any
-        }
-    }
-
-    let mut fields = Fields(&[]);
-    let _ = T::deserialize(&mut fields);
-    fields.0
 }

@@ -132,6 +132,11 @@ impl<'a> Reader<'a> {
 
     /// Returns the non-empty YAML documents of a file, unprocessed.
     pub(crate) fn parse(&mut self, path: &Path) -> Result<Vec<Node>> {
+        self.parse_file(path, false)
+    }
+
+    /// Like [`Self::parse`]. An override file `may_be_empty`.
+    pub(crate) fn parse_file(&mut self, path: &Path, may_be_empty: bool) -> Result<Vec<Node>> {
         self.files_read += 1;
         if self.files_read > MAX_FILES {
             return Err(Error::exhausted(format!(
@@ -149,7 +154,7 @@ impl<'a> Reader<'a> {
         let source =
             Arc::new(Source::new(name, text).with_origin(self.remote_sources.origin(path)));
         let documents = yaml::parse(&source, &mut self.context)?;
-        if documents.iter().all(Node::is_null) {
+        if !may_be_empty && documents.iter().all(Node::is_null) {
             return Err(Error::invalid(format!(
                 "{}: empty compose file",
                 source.name()

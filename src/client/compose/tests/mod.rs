@@ -11,6 +11,7 @@ mod down;
 mod environments;
 mod errors;
 mod explain;
+mod extensions;
 mod generate;
 mod golden;
 mod grants;

@@ -27,8 +27,9 @@ The *Status* column has one of four values:
 The *Merge* column shows how a value in a later file is combined with the value in an earlier file, unless it is
 tagged `!reset` or `!override`.
 
-Every mapping accepts extension keys that start with `x-`. orc preserves them but does not act on them, except for
-`x-orc-lint` (see [Lint rules](#lint-rules)), [`x-orc-route`](../guides/routes.md), [`x-orc-environments`](../guides/compose.md#environments), [`x-orc-sops`](../guides/compose.md#encrypted-files), [`x-orc-identity`](../guides/identity.md), [`x-orc-backup`](../guides/backups.md), [`x-orc-outdated`](../guides/releases.md#outdated-images), [`x-orc-shared`](../guides/releases.md#absolute-paths-on-a-cluster), [`x-orc-standby`](../guides/standby.md), [`x-orc-storage`](../guides/csi.md#compose-volumes), [`x-orc-schedule`](../guides/compose.md#scheduled-services) and [`x-orc-autoscale`](../guides/kubernetes.md#cronjobs-and-autoscaling). Another `x-orc-*` key gets a warning. Variables are interpolated in all values, but not in keys.
+The statuses are those on a single host. [From one host to a cluster](../guides/projects.md) lists what differs there; for example, a cluster has external secrets and configs.
+
+Every mapping accepts extension keys that start with `x-`. orc preserves them, and acts only on [its own](extensions.md).
 ";
 
 /// The sections of the page, as top-level key and title.
@@ -116,9 +117,9 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "build: {context: /, privileged: true}",
         "",
     ),
-    ("ipc: nothing", "ipc: nothing", ""),
-    ("pid: nothing", "pid: nothing", ""),
-    ("uts: nothing", "uts: nothing", ""),
+    ("ipc: an unknown mode", "ipc: nothing", ""),
+    ("pid: an unknown mode", "pid: nothing", ""),
+    ("uts: an unknown mode", "uts: nothing", ""),
     ("userns_mode: nomap", "userns_mode: nomap", ""),
     ("isolation: hyperv", "isolation: hyperv", ""),
     ("use_api_socket: true", "use_api_socket: true", ""),
@@ -203,22 +204,28 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ),
 ];
 
-#[test]
+/// Compares a file of `docs/reference` with what it should be.
 #[expect(
     clippy::disallowed_methods,
     reason = "the test reads the page from the repository"
 )]
-fn reference_page_is_up_to_date() {
-    let generated = page();
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/compose.md");
+pub(super) fn check_generated(name: &str, generated: &str) {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../../docs/reference")
+        .join(name);
     if std::env::var_os("BLESS").is_some() {
-        std::fs::write(&file, &generated).expect("write the page");
+        std::fs::write(&file, generated).expect("write the page");
     }
     let committed = std::fs::read_to_string(&file).unwrap_or_default();
     assert!(
         generated == committed,
-        "docs/reference/compose.md is out of date: run `BLESS=1 cargo test -p orc-compose page`"
+        "docs/reference/{name} is out of date: run the test with `BLESS=1`"
     );
+}
+
+#[test]
+fn reference_page_is_up_to_date() {
+    check_generated("compose.md", &page());
 }
 
 #[test]
@@ -439,7 +446,7 @@ fn finding_status(finding: &Finding) -> String {
     };
     let text = text.strip_prefix(prefix).unwrap_or(text);
     match text {
-        "not supported" => format!("**{word}**"),
+        "not supported" | "`nothing`" => format!("**{word}**"),
         text => format!("**{word}**: {text}"),
     }
 }
