@@ -80,7 +80,8 @@ fn hello() {
 
 #[test]
 fn production() {
-    check_example(&Lab::with_busybox("production"), "production");
+    // As for `routes`.
+    run_example(&Lab::with_busybox("production"), "production");
 }
 
 #[test]

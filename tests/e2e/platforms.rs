@@ -6,11 +6,13 @@ use crate::support::cluster::Cluster;
 use crate::support::lab::Lab;
 
 #[test]
+#[ignore = "slow: `make slow` runs it"]
 fn a_group_of_clusters_releases_and_fails_over() {
     run_transcript(&Lab::new("federation"), "host", "../platforms/federation");
 }
 
 #[test]
+#[ignore = "slow: `make slow` runs it"]
 fn a_cloud_controller_owns_nodes_and_load_balancers() {
     run_transcript(&Lab::new("cloud"), "host", "../platforms/cloud");
 }
