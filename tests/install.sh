@@ -31,8 +31,8 @@ installs() { # LABEL SYSTEM MACHINE [TOOL-DIRECTORIES [RELEASE]]
     output=$(run "$2" "$3" "${4:-gnu}" --prefix "$prefix" "${5:-$url}") || fail "$output"
     same "$(env "$prefix"/bin/orc*)" "$1"
     [ -s "$prefix/share/doc/orc/README.md" ] || fail "the documentation is missing"
-    grep -roE --include='*.md' '\]\([^):#][^):#]*' "$prefix/share/doc/orc" | sort -u | while IFS=: read -r page link; do
-        [ -e "${page%/*}/${link:2}" ] || fail "$page has a dead link to ${link:2}"
+    grep -roE --include='*.md' '\]\([^):#]+[)#]' "$prefix/share/doc/orc" | sort -u | while IFS=: read -r page link; do
+        [ -e "${page%/*}/${link:2:-1}" ] || fail "$page has a dead link to ${link:2:-1}"
     done
 }
 
