@@ -80,9 +80,9 @@ impl Fixture {
         let mut files = Vec::new();
         let mut pending = vec![self.dir.path().to_owned()];
         while let Some(directory) = pending.pop() {
-            for entry in std::fs::read_dir(directory).unwrap() {
-                let path = entry.unwrap().path();
-                match path.symlink_metadata().unwrap().is_dir() {
+            // A cancelled import may be removing it.
+            for path in orc_base::fs::list(&directory).unwrap() {
+                match path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
                     true => pending.push(path),
                     false
                         if ["images.json", "images.copy.json", "reserve"]
