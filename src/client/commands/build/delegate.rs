@@ -1,6 +1,6 @@
 //! Runs a daemon's builds on another daemon, and copies the results back without the layers that it has.
 //!
-//! The builder may run the same project, so its own tags never move. It keeps one image for each name, under an [`alias`].
+//! The builder may run the same project, so its own tags never move. It keeps one image for each name, under an alias.
 
 use std::sync::Arc;
 

@@ -33,7 +33,7 @@ impl Files for Checkout<'_> {
         LocalFiles.read(path)
     }
 
-    /// What it refuses is among the [missing grants](Self::missing_grants).
+    /// What it refuses is among the missing grants.
     fn read_regular(&self, path: &Path) -> Option<Vec<u8>> {
         self.check_file(path).ok()?;
         LocalFiles.read_regular(path)
