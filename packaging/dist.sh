@@ -48,9 +48,11 @@ zip_file() {
 
 # A link to a file that is only in the source tree becomes its text and that path.
 manual() { # DIRECTORY
-    local page link
+    local page link paths=(README.md CHANGELOG.md SECURITY.md LICENSE-* docs compose-examples kubernetes-examples)
     mkdir -p "$1"
-    cp -R README.md CHANGELOG.md SECURITY.md LICENSE-* docs compose-examples kubernetes-examples "$1"
+    # An example that was run has keys and data beside its files.
+    { git ls-files -z --error-unmatch "${paths[@]}" 2>/dev/null || find "${paths[@]}" -type f -print0; } |
+        sort -zu | xargs -0 cp --parents -t "$1"
     rm "$1"/compose-examples/{demo.sh,*/expect.txt}
     chmod -R u=rwX,go=rX "$1"
     while IFS=: read -r page link; do
