@@ -110,7 +110,9 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             }
         };
         let result = self.within_timeout(Box::pin(attempt)).await;
-        if !result.as_ref().is_ok_and(|report| report.status.is_good()) {
+        let is_good = result.as_ref().is_ok_and(|report| report.status.is_good());
+        // Without the lock, the tags may be those of another release.
+        if !is_good && !context.expiry.has_expired() {
             restore_tags(context, &before).await;
         }
         let error = match result {
