@@ -48,42 +48,40 @@ spec:
         ]
         .concat(),
     );
-    let status = |pod: &str, path: &str| {
-        let path = format!(".status.containerStatuses[0].{path}");
-        namespace.field(&format!("pod/{pod}"), &path)
+    // A container that restarts changes its status between two requests.
+    let status = |pod: &str| -> serde_json::Value {
+        let text = namespace.field(&format!("pod/{pod}"), ".status.containerStatuses[0]");
+        serde_json::from_str(&text).unwrap_or_default()
     };
-    for (pod, reason, message) in [
-        (
-            "crashes",
-            "CrashLoopBackOff",
-            "back-off 10s restarting failed container=main",
-        ),
-        ("no-image", "ErrImageNeverPull", "example/nowhere:1"),
-        (
-            "no-map",
-            "CreateContainerConfigError",
-            "configmap \"gone\" not found",
-        ),
-        ("no-program", "CrashLoopBackOff", "back-off"),
-        (
-            "no-root",
-            "CreateContainerConfigError",
-            "image will run as root",
-        ),
-    ] {
-        wait_until(&format!("{pod}: {reason}"), || {
-            (status(pod, "state.waiting.reason") == reason).then_some(())
+    let waiting = |pod: &str, reason: &str, message: &str| {
+        let found = wait_until(&format!("{pod}: {reason}"), || {
+            Some(status(pod)).filter(|found| found["state"]["waiting"]["reason"] == reason)
         });
-        let found = status(pod, "state.waiting.message");
-        assert!(found.contains(message), "{pod}: {found}");
-    }
-    assert_eq!(status("crashes", "lastState.terminated.message"), "why\n");
-    assert_eq!(status("crashes", "lastState.terminated.exitCode"), "3");
-    let found = status("no-program", "lastState.terminated.message");
-    assert!(found.contains("`/nope`: no such file"), "{found}");
+        let text = found["state"]["waiting"]["message"].as_str();
+        assert!(text.is_some_and(|text| text.contains(message)), "{found}");
+        found
+    };
+    let crashes = waiting(
+        "crashes",
+        "CrashLoopBackOff",
+        "restarting failed container=main",
+    );
+    let restarts = crashes["restartCount"].as_u64().expect("it is a number");
+    let delay = ["10s", "20s", "40s", "1m20s"][restarts as usize - 1];
+    let message = crashes["state"]["waiting"]["message"].to_string();
+    assert!(message.contains(&format!("back-off {delay} ")), "{crashes}");
+    assert_eq!(crashes["lastState"]["terminated"]["message"], "why\n");
+    assert_eq!(crashes["lastState"]["terminated"]["exitCode"], 3);
+    waiting("no-image", "ErrImageNeverPull", "example/nowhere:1");
+    let config_error = "CreateContainerConfigError";
+    waiting("no-map", config_error, "configmap \"gone\" not found");
+    waiting("no-root", config_error, "image will run as root");
+    let found = waiting("no-program", "CrashLoopBackOff", "back-off");
+    let message = found["lastState"]["terminated"]["message"].to_string();
+    assert!(message.contains("`/nope`: no such file"), "{found}");
     // Once the missing ConfigMap exists, the pod starts without intervention.
     namespace.kubectl("create configmap gone --from-literal=a=b");
     wait_until("the container has started", || {
-        (!status("no-map", "containerID").is_empty()).then_some(())
+        status("no-map")["containerID"].as_str().map(drop)
     });
 }
