@@ -35,12 +35,7 @@ impl Cluster {
         let host = Lab::new(test);
         let line = format!("lab create --managers {managers} --workers {workers}");
         host.exec([orc].into_iter().chain(line.split(' '))).ok();
-        let cluster = Self {
-            host,
-            node_count: managers + workers,
-        };
-        cluster.import("n1");
-        cluster
+        Self::prepare(host, managers + workers)
     }
 
     /// Creates a cluster with `orc swarm init` and these flags. `$NET` in them expands to the first three
@@ -58,6 +53,21 @@ impl Cluster {
                 orc lab exec n$n -- orc swarm join --name n$n --token $token $first
             done"#
         ));
+        Self::prepare(host, node_count)
+    }
+
+    /// Gives each node the CPU weight of one process. Otherwise all of them together have that of one, and
+    /// starve beside other tests.
+    fn prepare(host: Lab, node_count: usize) -> Self {
+        let parent = host.cgroup_parent();
+        for (file, default) in [
+            (format!("/sys/fs/cgroup{parent}/cpu.weight"), 100),
+            (format!("/sys/fs/cgroup/cpu{parent}/cpu.shares"), 1024),
+        ] {
+            if Path::new(&file).exists() {
+                std::fs::write(file, (node_count * default).to_string()).expect("set the weight");
+            }
+        }
         let cluster = Self { host, node_count };
         cluster.import("n1");
         cluster
