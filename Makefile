@@ -238,9 +238,8 @@ unit: needs-unit ## Runs the unit tests, and lists those that this user or host 
 e2e: needs-e2e deps-test app-images ## Runs the end-to-end tests; FILTER=NAME selects some
 	$(E2E) $(FILTER)
 
-slow: needs-slow deps-test app-images ## Runs the end-to-end tests that take minutes each
-	$(E2E) --ignored examples_do_the_same examples_run_rootless project_lifecycle a_year_needs_no_repair attribute_changes::cluster every_path_agrees_with_the_model_on_two_nodes \
-		displays_and_controls_a_cluster mesos_frameworks_share_a_node a_group_of_clusters a_cloud_controller_owns
+slow: needs-slow deps-test app-images ## Runs the end-to-end tests that take a minute or more each, which tests/slow.txt lists
+	$(E2E) --include-ignored --exact $(shell grep ^e2e tests/slow.txt)
 
 # tests/compat/README.md describes these.
 SETUPS ?= docker,engine,orc

@@ -9,6 +9,7 @@ cargo_test=("${CARGO:-cargo}" test --workspace --all-features --locked --no-fail
 target=${CARGO_TARGET_DIR:-target}
 logs=$target/test-logs
 edits=edits_match_the_model
+mapfile -t skip_slow < <(sed -n 's/^e2e/--skip=&/p' tests/slow.txt)
 
 # lane NAME THREADS COMMAND...
 lane() {
@@ -54,13 +55,13 @@ scenarios=$!
 {
     lane unit "$(nproc)" "${cargo_test[@]}" --lib --bins || status=1
     lane make 1 make --no-print-directory make-check || status=1
-    lane doc 1 make --no-print-directory doc-check && exit "$status"
+    lane doc 1 nice make --no-print-directory doc-check && exit "$status"
 } &
 unit=$!
 # These never wait, so they get the CPU time that the others leave.
 lane edits "$(nproc)" nice -n 19 "${cargo_test[@]}" --test edits -- $edits &
 sequences=$!
-lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc || status=1
+lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- --exact "${skip_slow[@]}" || status=1
 wait $scenarios || status=1
 wait $unit || status=1
 wait $sequences || status=1

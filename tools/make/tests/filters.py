@@ -51,7 +51,7 @@ def check_stages(binaries, stages):
     parser.add_argument("--package", "-p", default="orc")
     parser.add_argument("--test", dest="target")
     parser.add_argument("--lib", dest="target", action="store_const", const="lib")
-    for flag in ["workspace", "all-features", "locked", "release", "nocapture", "ignored", "include-ignored"]:
+    for flag in ["workspace", "all-features", "locked", "release", "nocapture", "exact", "ignored", "include-ignored"]:
         parser.add_argument(f"--{flag}", action="store_true")
 
     environment = os.environ | {"MAKEFLAGS": ""}
@@ -65,9 +65,10 @@ def check_stages(binaries, stages):
             if (options.workspace or options.package == binary.package) and options.target in (None, binary.target)
         ]
         for text in options.filters or [""]:
-            tests = list_tests(selected, text)
+            arguments = ["--exact", text] if options.exact else [text]
+            tests = list_tests(selected, *arguments)
             if not options.include_ignored:
-                ignored = list_tests(selected, "--ignored", text)
+                ignored = list_tests(selected, "--ignored", *arguments)
                 tests = ignored if options.ignored else tests - ignored
             if not tests:
                 yield f"the filter '{text}' runs no test in `cargo test {command}`"
