@@ -69,7 +69,6 @@ needs-fuzz: NEEDS += nightly cargo-fuzz
 needs-firewalld: NEEDS += service:firewalld
 needs-guides needs-upgrade: NEEDS += service:/usr/sbin/sshd
 needs-upgrade: NEEDS += $(call commits_to_build,$(RELEASE_BINARIES))
-needs-bench: NEEDS += $(call commits_to_build,$(PREVIOUS_RELEASE) $(RELEASE_0_2) $(RELEASE_0_3))
 needs-dist: NEEDS += target:$(TARGET)
 needs-cross needs-release: NEEDS += $(addprefix target:,$(RELEASE_TARGETS))
 needs-clients: NEEDS += target:x86_64-pc-windows-gnu
@@ -292,19 +291,17 @@ apps: needs-apps deps-test app-images ## Tests real applications through deploy,
 	images/build.sh django etcd mariadb monitoring patroni wordpress
 	APPS="$(APPS)" $(E2E) --ignored --nocapture real_applications
 
-# The releases 0.1.0, 0.2.0 and 0.3.0, and the one that `bench` compares with. Building them needs the repository's history.
+# The releases 0.1.0, 0.2.0 and 0.3.0. Building them needs the repository's history.
 RELEASES = 82b3be8 d4f267e2 89b29c84
-PREVIOUS = 82b3be8
 RELEASE_BINARIES = $(RELEASES:%=target/previous/%/target/debug/orc)
 commits_to_build = $(foreach binary,$(filter-out $(wildcard $(1)),$(1)),commit:$(word 3,$(subst /, ,$(binary))))
 
-# The stem is COMMIT/target/PROFILE. An existing binary is used as it is.
-target/previous/%/orc: COMMIT = $(firstword $(subst /, ,$*))
-target/previous/%/orc:
-	mkdir -p target/previous/$(COMMIT)
-	git archive --output target/previous/$(COMMIT).tar $(COMMIT)
-	tar --extract --file target/previous/$(COMMIT).tar --directory target/previous/$(COMMIT)
-	cd target/previous/$(COMMIT) && $(CARGO) build --locked --bin orc --target-dir target --profile $(subst debug,dev,$(notdir $*))
+# An existing binary is used as it is.
+target/previous/%/target/debug/orc:
+	mkdir -p target/previous/$*
+	git archive --output target/previous/$*.tar $*
+	tar --extract --file target/previous/$*.tar --directory target/previous/$*
+	cd target/previous/$* && $(CARGO) build --locked --bin orc --target-dir target
 
 .PHONY: sshd
 sshd:
@@ -371,13 +368,10 @@ vm-arm64: needs-vm-arm64 deps-demo ## Tests the arm64 packages on Debian 12 in Q
 	ORC=$(ORC) DIST=$(call dist_directory,$(ARM64)) VM_ARCH=arm64 tests/vm/run.sh $(VM_STAGES)
 
 deps-bench: deps-test
-	$(call install,aardvark-dns btrfs-progs catatonit dnsperf isal netavark slirp4netns wrk)
+	$(call install,aardvark-dns btrfs-progs catatonit dnsperf netavark slirp4netns wrk)
 	$(call install,nginx:nginx-light pip3:python3-pip podman:podman podman-compose:podman-compose)
 
 PEERS = $(CURDIR)/target/bench/peers
-PREVIOUS_RELEASE = target/previous/$(PREVIOUS)/target/release/orc
-RELEASE_0_2 = target/previous/d4f267e2/target/release/orc
-RELEASE_0_3 = target/previous/89b29c84/target/release/orc
 
 $(PEERS):
 	$(call conda,etcd kubernetes-server restic traefik)
@@ -388,8 +382,8 @@ target/bench/bench:
 	$(CARGO) build --profile $(PROFILE) --locked --package orc --package orc-bench --bin bench
 	install -D $(or $(CARGO_TARGET_DIR),target)/$(PROFILE:dev=debug)/bench $@
 
-bench: needs-bench deps-bench images $(PEERS) $(ORC) $(PREVIOUS_RELEASE) $(RELEASE_0_2) $(RELEASE_0_3) target/bench/bench ## Runs the benchmarks, and writes the tables of docs/reference/benchmarks.md
-	PATH="$(PEERS)/bin:$$PATH" ORC_PREVIOUS=$(abspath $(PREVIOUS_RELEASE)) ORC_0_2=$(RELEASE_0_2) ORC_0_3=$(abspath $(RELEASE_0_3)) benches/all.sh $(ORC)
+bench: needs-bench deps-bench images $(PEERS) $(ORC) target/bench/bench ## Runs the benchmarks, and writes the tables of docs/reference/benchmarks.md
+	PATH="$(PEERS)/bin:$$PATH" benches/all.sh $(ORC)
 
 deny: needs-deny ## Checks the licences, sources, bans and security advisories of all dependencies
 	$(CARGO) deny check bans licenses sources

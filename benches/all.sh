@@ -9,12 +9,12 @@ export ORC_BIN
 cd "$(dirname "$0")/.."
 # A capitalized word is the heading of the next table.
 benchmarks=(
-    Containers host-{run,compose,memory} rootless start compose-{projects,previous,config,durability} dns host-{scale,cycles}
-    Images pull build host-rebuild
+    Containers host-{run,compose,memory} rootless compose-{projects,config,durability} dns host-{scale,cycles}
+    Images host-{pull,rebuild}
     Backups backup
     Routes proxy cluster-{wake,overlay}
     Dashboard dashboard
-    Clusters host-{swarm,spread} cluster-{apiserver,admission,load,failover,vip,loss} sched store
+    Clusters host-{swarm,spread} cluster-{apiserver,load,failover,vip,loss} sched store
     Scale compose-neighbours cluster-agents nodes
 )
 
@@ -27,8 +27,8 @@ run() { # NAME [PART]
 }
 
 failed=()
-# pull runs first: ext4 without a journal creates files slowly for minutes after the others have deleted theirs.
-for benchmark in pull "${benchmarks[@]}"; do
+# The pulls run first: ext4 without a journal creates files slowly for minutes after the others have deleted theirs.
+for benchmark in host-pull "${benchmarks[@]}"; do
     log=target/bench/$benchmark.log
     [[ $benchmark != [[:upper:]]* ]] || echo "heading | $benchmark" >"$log"
     [ ! "$log" -nt "$ORC_BIN" ] || continue

@@ -3,17 +3,13 @@
 //! They are one program with no features beyond orc's, so it links the crates of the release build.
 //! `cargo bench` would compile all of them again, with the features of the tests.
 
-mod baseline;
-mod build;
 mod cluster;
 mod compose;
 mod dashboard;
 mod dns;
 mod measure;
 mod proxy;
-mod pull;
 mod sched;
-mod start;
 mod store;
 // A link to `tests/support`, since a package cannot refer to files outside itself.
 #[expect(dead_code, reason = "benchmarks need only part of the test support")]
@@ -33,18 +29,14 @@ fn orc_binary() -> PathBuf {
 fn main() {
     let args: Vec<String> = std::env::args().collect();
     match args.get(1).map_or("", String::as_str) {
-        "build" => build::main(),
         "cluster" => cluster::main(),
         "compose" => compose::main(),
         "dashboard" => dashboard::main(),
         "dns" => dns::main(),
         "proxy" => proxy::main(),
-        "pull" => pull::main(),
         "sched" => sched::main(),
-        "start" => start::main(),
         "store" => store::main(),
         // The benchmarks run these in other namespaces.
-        "floor" => baseline::run(args[2].as_ref(), start::RUNS_PER_ROUND),
         "client" => measure::block_on(cluster::client::run(&args[2..])),
         "dns-echo" => dns::echo(),
         "sink" => cluster::overlay::sink(),

@@ -1,9 +1,6 @@
-//! Helpers shared by the benchmarks: the container start baseline, medians and report output.
+//! Helpers shared by the benchmarks: medians and report output.
 
-use std::process::Command;
 use std::time::Duration;
-
-use crate::support::lab::{Lab, run};
 
 /// Runs the part named by the second command-line argument, or all parts.
 pub(crate) fn run_parts(parts: &[(&str, fn())]) {
@@ -25,35 +22,11 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     runtime.expect("build the runtime").block_on(future)
 }
 
-/// Runs one round of the `floor` subcommand and returns the time of each container.
-pub(crate) fn baseline_round(lab: &Lab) -> Vec<Duration> {
-    let exe = std::env::current_exe().expect("find the current executable");
-    let root = lab.path().join("floor");
-    let output = run(Command::new(exe).arg("floor").arg(&root));
-    output
-        .ok()
-        .lines()
-        .map(|line| Duration::from_nanos(line.parse().expect("parse nanoseconds")))
-        .collect()
-}
-
 /// With an even count, returns the slower of the two middle values.
 pub(crate) fn median(times: &[Duration]) -> Duration {
     let mut times = times.to_vec();
     times.sort();
     times[times.len() / 2]
-}
-
-/// Prints the median of `times`, its ratio to `baseline`, and the best time.
-pub(crate) fn print_row(label: &str, times: &[Duration], baseline: Duration) {
-    let time = median(times).as_secs_f64();
-    let best = times.iter().min().copied().unwrap_or_default();
-    println!(
-        "  {label:48} {:8.2} ms  {:6.2}×  (best {:.2} ms)",
-        time * 1e3,
-        time / baseline.as_secs_f64(),
-        best.as_secs_f64() * 1e3
-    );
 }
 
 /// Reports the median of `times` in milliseconds.

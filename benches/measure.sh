@@ -15,8 +15,10 @@ figure() { # TITLE VALUE UNIT TARGET DETAILS
     echo "figure | $1 | $2 | $3 | $4 | $5"
 }
 
+quotient() { awk "BEGIN { printf \"%.2f\", $1 / $2 }"; }
+
 ratio() { # TITLE TARGET NAME NAME
     local first second
     first=$(median "$3") second=$(median "$4")
-    figure "$1" "$(awk "BEGIN { printf \"%.2f\", $first / $second }")" x "$2" "$first ms / $second ms"
+    figure "$1" "$(quotient "$first" "$second")" x "$2" "$first ms / $second ms"
 }

@@ -14,7 +14,7 @@ pub(crate) mod wake;
 use std::io::{BufRead as _, BufReader};
 use std::time::{Duration, Instant};
 
-use crate::measure::{report_metric, report_ratio, report_time, run_parts};
+use crate::measure::{report_metric, report_time, run_parts};
 use crate::support::cluster::Cluster;
 use crate::support::lab::CommandOutput;
 
@@ -29,7 +29,6 @@ const KILLS: usize = 20;
 pub(crate) fn main() {
     run_parts(&[
         ("load", load),
-        ("admission", admission),
         ("loss", node_loss),
         ("failover", failover),
         ("vip", vip),
@@ -54,42 +53,6 @@ fn load() {
     report_memory(&cluster, "idle", "<= 60");
     replicas(&cluster);
     many_pods(&cluster);
-}
-
-/// Measures the pod creation rate of a user with an RBAC role, in fresh clusters. If `ORC_PREVIOUS` is set,
-/// rounds alternate with that release, used as its administrator.
-fn admission() {
-    let rate = |cluster: &Cluster, file: &str| -> f64 {
-        let output =
-            cluster
-                .host()
-                .exec([&current_exe(), "client", file, "pods", &PODS.to_string()]);
-        output.ok().trim().parse().expect("parse the rate")
-    };
-    let previous = std::env::var("ORC_PREVIOUS").ok();
-    let (mut rates, mut baselines) = (Vec::new(), Vec::new());
-    for _ in 0..3 {
-        if let Some(orc) = &previous {
-            let cluster = Cluster::with_binary(orc, "previous", 3, 1);
-            baselines.push(rate(&cluster, &kubeconfig(&cluster, "n1")));
-        }
-        let cluster = Cluster::new("admission", 3, 1);
-        let script = "orc kube config --for bench --role edit --scope default >bench.yaml
-            kubectl --kubeconfig bench.yaml config view --raw -o json";
-        cluster.write_file("bench.json", &cluster.sh(script).ok());
-        let file = cluster.host().path().join("bench.json");
-        rates.push(rate(&cluster, &file.display().to_string()));
-    }
-    rates.sort_by(f64::total_cmp);
-    baselines.sort_by(f64::total_cmp);
-    let title = "pod creations with RBAC and admission";
-    if let Some(baseline) = baselines.get(1) {
-        let details = format!("{:.0} / {baseline:.0} a second", rates[1]);
-        let title = format!("{title}: orc / orc 0.1.0 without");
-        report_metric(&title, rates[1] / baseline, "x", ">= 0.8", &details);
-    } else {
-        report_metric(title, rates[1], "a second", "", "");
-    }
 }
 
 /// Measures recovery from the loss of a worker.
@@ -208,13 +171,10 @@ fn replicas(cluster: &Cluster) {
 /// Measures lists, watches and memory with many pods.
 fn many_pods(cluster: &Cluster) {
     run_client(cluster, "n1", "pods", PODS);
-    let rounds = (0..ROUNDS).map(|_| (time_list(cluster, "", JSON), time_list(cluster, "", TABLE)));
-    let (json, table): (Vec<_>, Vec<_>) = rounds.unzip();
-    report_ratio("list of 10,000 pods: table / JSON", &table, &json, "<= 2");
     for (label, query, accept) in [
-        ("a page of 500 as JSON", "?limit=500", JSON),
-        ("a page of 500 as a table", "?limit=500", TABLE),
-        ("by a rare label", "?labelSelector=app%3Dlost", JSON),
+        ("as JSON", "", JSON),
+        ("as a table", "", TABLE),
+        ("a page of 500", "?limit=500", TABLE),
     ] {
         let times: Vec<Duration> = (0..ROUNDS)
             .map(|_| time_list(cluster, query, accept))
@@ -222,12 +182,10 @@ fn many_pods(cluster: &Cluster) {
         report_time(&format!("list of 10,000 pods: {label}"), &times, "");
     }
     run_client(cluster, "n1", "writes", 0);
-    for watches in [1, 50] {
-        let latencies = run_client(cluster, "n1", "watches", watches);
-        let [p50, p99] = [0, 1].map(|index| parse_micros(&latencies[index]).as_secs_f64() * 1e3);
-        let title = format!("from a write to its event, watchers {watches}");
-        report_metric(&title, p50, "ms", "", &format!("median; p99 {p99:.1} ms"));
-    }
+    let latencies = run_client(cluster, "n1", "watches", 50);
+    let [p50, p99] = [0, 1].map(|index| parse_micros(&latencies[index]).as_secs_f64() * 1e3);
+    let title = "from a write to its event, with 50 watchers";
+    report_metric(title, p50, "ms", "", &format!("median; p99 {p99:.1} ms"));
     report_memory(cluster, "with 10,000 pods", "");
 }
 

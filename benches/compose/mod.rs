@@ -1,31 +1,25 @@
-//! Compose benchmarks: `up -d` and `down` of many trivial services, a no-op `up`, a rolling update, and
-//! `config` of a large project.
+//! Compose benchmarks: an `up` with nothing to do, a rolling update, and `config` of a large project.
 //!
-//! Each result is the wall-clock time of the `orc` process, with the daemon running and the image local. The
-//! baseline is a bare container start once per service, measured in alternating rounds. `host/run.sh`
-//! compares with Docker Compose.
+//! Each result is the wall-clock time of the `orc` process, with the daemon running and the image local.
+//! `host/run.sh` compares with Docker Compose.
 
 mod config;
 mod durability;
-mod overhead;
+mod neighbours;
 
 use std::fmt::Write;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::measure::{baseline_round, median, print_row, report_time, run_parts};
+use crate::measure::{report_time, run_parts};
 use crate::support::lab::{Lab, run};
-
-/// Pairs of (number of services, rounds).
-const SIZES: [(usize, usize); 4] = [(1, 11), (10, 7), (30, 5), (100, 3)];
 
 pub(crate) fn main() {
     run_parts(&[
         ("projects", compare),
         ("config", config),
-        ("neighbours", overhead::neighbours),
-        ("previous", overhead::previous),
+        ("neighbours", neighbours::compare),
         ("durability", || {
             durability::compare(&Lab::with_busybox("bench-durability"));
         }),
@@ -34,9 +28,7 @@ pub(crate) fn main() {
 
 fn compare() {
     let lab = Lab::with_busybox("bench-compose");
-    for (services, rounds) in SIZES {
-        up_and_down(&lab, services, rounds);
-    }
+    nothing_to_do(&lab);
     rolling_update(&lab);
 }
 
@@ -49,41 +41,13 @@ fn config() {
 /// Time allowed for the kernel to delete network interfaces.
 const TEARDOWN_DELAY: Duration = Duration::from_millis(500);
 
-fn up_and_down(lab: &Lab, count: usize, rounds: usize) {
-    let name = format!("of-{count}");
-    let directory = lab.project(&name, &project(count));
-    let (mut ups, mut no_op_ups, mut plans, mut downs) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    let mut baselines = Vec::new();
-    for _ in 0..rounds {
-        baselines.extend(baseline_round(lab));
-        ups.push(timed(lab, &directory, "orc up -d"));
-        assert_eq!(
-            running_count(lab, &directory),
-            count,
-            "not all services are running"
-        );
-        no_op_ups.push(timed(lab, &directory, "orc up -d"));
-        plans.push(timed(lab, &directory, "orc plan --quiet"));
-        downs.push(timed(lab, &directory, "orc down"));
-        // The kernel deletes interfaces asynchronously; keep that out of the next `up`.
-        std::thread::sleep(TEARDOWN_DELAY);
-        assert_eq!(
-            running_count(lab, &directory),
-            0,
-            "containers remain after `down`"
-        );
-    }
-    let baseline = median(&baselines) * u32::try_from(count).expect("the count fits in u32");
-    println!("{count} services, median of {rounds}:");
-    print_row("kernel floor, one after the other", &[baseline], baseline);
-    print_row("`orc up -d`", &ups, baseline);
-    print_row("`orc up -d`, nothing to do", &no_op_ups, baseline);
-    print_row("`orc plan`, nothing to do", &plans, baseline);
-    print_row("`orc down`", &downs, baseline);
-    if count == 100 {
-        report_time("up -d of 100 services with nothing to do", &no_op_ups, "");
-    }
+fn nothing_to_do(lab: &Lab) {
+    let directory = lab.project("idle", &project(100));
+    lab.sh(&directory, "orc up -d").ok();
+    assert_eq!(running_count(lab, &directory), 100);
+    let times = [(); 5].map(|()| timed(lab, &directory, "orc up -d"));
+    lab.sh(&directory, "orc down").ok();
+    report_time("up -d of 100 services with nothing to do", &times, "");
 }
 
 /// Updates ten replicas, two at a time, waiting for each to become healthy.

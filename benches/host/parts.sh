@@ -18,8 +18,9 @@ run_scenarios() {
     done
 }
 
-start_docker() {
-    dockerd --data-root "$DISK/docker" &>dockerd.log &
+# shellcheck disable=SC2120 # pull.sh passes it.
+start_docker() { # [DATA_ROOT]
+    dockerd --data-root "${1:-$DISK/docker}" &>dockerd.log &
     timeout 60 sh -c 'until docker version; do sleep 0.2; done' &>log || { cat dockerd.log; exit 1; }
     measure import docker import /run/images/busybox.tar busybox
 }
@@ -41,25 +42,23 @@ memory() { # PROGRAM...
     sleep 12
     for program; do
         find -L /proc/[0-9]*/exe -maxdepth 0 -samefile "$(command -v "$program")" -printf '%h/smaps_rollup\n' 2>/dev/null || true
-    done >files
-    total Pss
+    done | xargs cat | awk '$1 == "Pss:" { sum += $2 } END { printf "%.1f", sum / 1024 }'
 }
 
-# A field of the processes that `memory` found.
-total() { xargs cat <files | awk -v field="$1:" '$1 == field { sum += $2 } END { printf "%.1f", sum / 1024 }'; }
-
 part_memory() {
+    local programs=(dockerd containerd containerd-shim-runc-v2) own=() peer=()
     measure first orc up -d
-    own=$(memory orc)
-    figure 'memory with 100 containers' "$own" MiB '' "PSS of all orc processes; $(total Pss_Anon) MiB anonymous"
+    own[0]=$(memory orc)
     measure first orc down -t 0
-    figure 'memory after removing them' "$(memory orc)" MiB '' "$(total Pss_Anon) MiB anonymous"
+    own[1]=$(memory orc)
     start_docker
     measure first docker compose up -d
-    peer=$(memory dockerd containerd containerd-shim-runc-v2)
-    figure 'memory with 100 containers: Docker / orc' "$(awk "BEGIN { printf \"%.2f\", $peer / $own }")" x '>= 8' "$peer / $own MiB"
+    peer[0]=$(memory "${programs[@]}")
     measure first docker compose down -t 0
+    peer[1]=$(memory "${programs[@]}")
     stop_docker
+    figure 'memory with 100 containers: Docker / orc' "$(quotient "${peer[0]}" "${own[0]}")" x '>= 8' "${peer[0]} / ${own[0]} MiB"
+    figure 'memory after removing them: Docker / orc' "$(quotient "${peer[1]}" "${own[1]}")" x '>= 4' "${peer[1]} / ${own[1]} MiB"
 }
 
 part_run() {
@@ -78,18 +77,11 @@ part_run() {
     ratio 'run --rm true: orc / bare crun' '<= 0.5' orc crun
     ratio 'run --rm true: Docker / orc' '>= 30' docker orc
     stop_docker
-    for round in {1..5}; do
-        sleep 15
-        measure crun-idle crun run --bundle $DISK/bundle idle
-        sleep 15
-        measure orc-idle orc run --rm busybox true
-    done
-    ratio 'the first run after 15 idle seconds: orc / bare crun' '' orc-idle crun-idle
     for round in {1..3}; do
         alone crun-many xargs -a <(seq 200) -I{} crun run --bundle $DISK/bundle many
         alone orc-many xargs -a <(seq 200) -I{} orc run --rm busybox true
     done
-    ratio '200 runs back to back: orc / bare crun' '' orc-many crun-many
+    ratio '200 runs back to back: orc / bare crun' '<= 0.8' orc-many crun-many
 }
 
 part_compose() {

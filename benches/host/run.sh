@@ -1,5 +1,5 @@
 #!/bin/bash
-# orc beside crun, Docker, Compose and Swarm, and beside itself at ten times the usual size.
+# orc beside crun, Docker, Podman, Compose and Swarm, and beside itself at ten times the usual size.
 #
 #   benches/host/run.sh ORC [PART...]     (the parts are the functions part_* of the other scripts)
 #
@@ -12,11 +12,11 @@ directory=$(mktemp -d)
 trap 'rm -rf --one-file-system "$directory"' EXIT
 ln -s "$orc" "$directory/orc"
 ln -s "$PWD/target/images" "$directory/images"
-cat benches/measure.sh benches/host/{parts,rebuild,swarm}.sh >"$directory/lib.sh"
+cat benches/measure.sh benches/host/{parts,pull,rebuild,swarm}.sh >"$directory/lib.sh"
 cp benches/host/delay.py "$directory"
 strip -o "$directory/stripped" "$orc"
 # shellcheck source=benches/measure.sh
 . benches/measure.sh
 figure 'size of the binary' "$(stat -c %s "$directory/stripped" | awk '{ printf "%.1f", $1 / 2^20 }')" MiB '<= 80' ''
 parts=${*:2}
-tests/compat/host.sh "$PWD/target/compat/root" "$directory" "${parts:-memory run compose scale cycles rebuild swarm spread}"
+tests/compat/host.sh "$PWD/target/compat/root" "$directory" "${parts:-pull memory run compose scale cycles rebuild swarm spread}"

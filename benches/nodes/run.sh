@@ -3,7 +3,6 @@
 #
 #   [BENCH_NODES=N] benches/nodes/run.sh ORC
 #
-# ORC_0_2 names the binary of release 0.2.0, whose rollout is the baseline. Both files must be called orc.
 # More than 32 nodes need higher limits of the kernel: see docs/guides/cluster.md. The default is 100 with them, and 30 without.
 set -euo pipefail
 export BENCH_NODES=${BENCH_NODES:-$(($(cat /proc/sys/net/ipv4/neigh/default/gc_thresh3) > 10000 ? 100 : 30))}
@@ -11,8 +10,7 @@ export BENCH_NODES=${BENCH_NODES:-$(($(cat /proc/sys/net/ipv4/neigh/default/gc_t
 source=$(cd "$(dirname "$0")/../.." && pwd)
 # shellcheck source=benches/measure.sh
 . "$source/benches/measure.sh"
-orc=$(realpath "$1")
-previous=${ORC_0_2:+$(realpath "$ORC_0_2")}
+PATH=$(dirname "$(realpath "$1")"):$PATH
 nodes=$BENCH_NODES
 services=$((nodes * 5)) pods=$((nodes * 20)) lost=$((nodes / 10))
 directory=$(mktemp -d)
@@ -50,31 +48,24 @@ until_ready() { # VERSION LIMIT
 step() { # TITLE DETAILS COMMAND...
     local start=$SECONDS
     measure step "${@:3}"
-    seconds=$((SECONDS - start))
-    figure "$nodes nodes: $1" $seconds s '' "$2"
+    figure "$nodes nodes: $1" $((SECONDS - start)) s '' "$2"
 }
 
-create_and_roll_out() { # BINARY
-    PATH=$(dirname "$1"):$PATH
-    step 'start and join' '3 of them managers' orc lab create --managers 3 --workers $((nodes - 3))
-    # Real managers have processors of their own, so these get priority over the workers.
-    for node in n1 n2 n3; do
-        group=$ORC_CGROUP_PARENT/labs/lab/$node
-        if [ -d "/sys/fs/cgroup/cpu$group" ]; then
-            echo 102400 >"/sys/fs/cgroup/cpu$group/cpu.shares"
-        else
-            echo 10000 >"/sys/fs/cgroup$group/cpu.weight"
-        fi
-    done
-    orc lab kubeconfig >"$KUBECONFIG"
-    kubectl get nodes --watch --no-headers >nodes.log &
-    seq "$nodes" | xargs -P4 -I{} orc lab exec n{} -- orc import "$source/target/images/busybox.tar" busybox:1 >log
-    step deploy "$pods pods in $services services" deploy one
-    step 'roll out all services at once' '' deploy two
-}
-
-create_and_roll_out "$orc"
-rollout=$seconds
+step 'start and join' '3 of them managers' orc lab create --managers 3 --workers $((nodes - 3))
+# Real managers have processors of their own, so these get priority over the workers.
+for node in n1 n2 n3; do
+    group=$ORC_CGROUP_PARENT/labs/lab/$node
+    if [ -d "/sys/fs/cgroup/cpu$group" ]; then
+        echo 102400 >"/sys/fs/cgroup/cpu$group/cpu.shares"
+    else
+        echo 10000 >"/sys/fs/cgroup$group/cpu.weight"
+    fi
+done
+orc lab kubeconfig >"$KUBECONFIG"
+kubectl get nodes --watch --no-headers >nodes.log &
+seq "$nodes" | xargs -P4 -I{} orc lab exec n{} -- orc import "$source/target/images/busybox.tar" busybox:1 >log
+step deploy "$pods pods in $services services" deploy one
+step 'roll out all services at once' '' deploy two
 killed_at=$(wc -l <nodes.log)
 measure kill orc lab kill "$(seq -s, -f n%g $((nodes - lost + 1)) "$nodes")"
 step "replace the pods of $lost killed nodes" '' until_ready two $((nodes - lost + 1))
@@ -83,9 +74,3 @@ measure request kubectl exec deployment/s1 -- timeout 10 wget -O- "s$services"
 grep -q "^n$nodes .*NotReady" nodes.log
 awk -v at="$killed_at" -v last=$((nodes - lost)) '$2 != "Ready" && (NR <= at || substr($1, 2) + 0 <= last) { print $1 }' nodes.log | sort -u >failed
 figure "$nodes nodes: false node failures" "$(wc -l <failed)" '' '<= 0' 'with the default heartbeat'
-
-[ -n "$previous" ] || exit 0
-kill $!
-measure remove orc lab rm
-create_and_roll_out "$previous" > >(sed -u 's/^figure/0.2.0/')
-figure "$nodes nodes, rollout: orc / orc 0.2.0" "$(awk "BEGIN { printf \"%.2f\", $rollout / $seconds }")" x '<= 0.33' "$rollout s / $seconds s"

@@ -3,7 +3,7 @@
 #
 #   reference.sh ROOT
 #
-# Docker Engine, buildx and Compose 2 come from Debian unstable, Compose 5 and Traefik from conda-forge,
+# Docker Engine, buildx, Compose 2 and Podman come from Debian unstable, Compose 5 and Traefik from conda-forge,
 # and Ansible and the SDKs from their languages' registries. Needs mmdebstrap, micromamba, pip and npm.
 set -euo pipefail
 root=$(realpath --canonicalize-missing "$1")
@@ -14,7 +14,7 @@ done
 
 packages=(
     docker.io docker-cli docker-buildx docker-compose docker-registry busybox-static ca-certificates crun curl git
-    iproute2 iptables jq mount nodejs openssh-client openssh-server procps python3 util-linux xz-utils
+    iproute2 iptables jq mount nodejs openssh-client openssh-server podman procps python3 util-linux xz-utils
 )
 if [ ! -d "$root" ]; then
     rm -rf "$root.partial" && mkdir -p "$root.partial"
