@@ -139,6 +139,11 @@ impl Client {
         ))
     }
 
+    /// Opens connections ahead of the requests, for a transport where each costs a round trip and little else.
+    pub async fn preconnect(&self) -> Result<()> {
+        self.connections.fill().await
+    }
+
     /// Checks that the daemon responds and that it is orc.
     pub async fn ping(&self) -> Result<()> {
         let response = ApiRequest::get(RequestUri::new("/_ping"))

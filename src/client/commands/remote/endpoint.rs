@@ -21,7 +21,11 @@ impl Endpoint {
     pub async fn connect(&self) -> Result<Client> {
         let client = match self.host.parse::<Address>()? {
             Address::Unix(socket) => return Client::connect(&socket).await,
-            Address::Ssh(address) => Client::with_dialer(Ssh::new(&self.host, address)),
+            Address::Ssh(address) => {
+                let client = Client::with_dialer(Ssh::new(&self.host, address));
+                client.preconnect().await?;
+                client
+            }
             Address::Tcp { host, port } => {
                 Client::with_dialer(Tcp::new(host, port, self.tls.as_ref())?)
             }

@@ -51,11 +51,12 @@ pub async fn find(connection: &dyn Connection, project: &str) -> Result<Deployme
         return Ok(Deployment::Only(Location::Cluster));
     }
     let filter = ContainerFilter::labelled(labels::PROJECT, project);
-    let containers = connection.host().await?.list_containers(&filter).await?;
+    let host = connection.host().await?;
+    let (containers, is_manager) =
+        tokio::try_join!(host.list_containers(&filter), is_manager(connection))?;
     let on_host = containers
         .iter()
         .any(|container| container.spec.sandbox.is_none() && !names::is_one_off(container));
-    let is_manager = is_manager(connection).await?;
     let on_cluster = is_manager
         && match async {
             Deployed::read(&*connection.membership().await?.services().await?, project).await

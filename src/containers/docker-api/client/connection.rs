@@ -8,9 +8,11 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
@@ -21,7 +23,10 @@ use orc_host::container::sandbox::Connection;
 
 use crate::body::Body;
 
-const MAX_IDLE: usize = 4;
+/// About as many as `up` uses: each streaming response takes one for good.
+const MAX_IDLE: usize = 12;
+/// Well below the daemon's timeout, so that it does not close a connection while a request is on its way.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(20);
 /// Size limit of a buffered response.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
@@ -74,7 +79,7 @@ impl fmt::Display for Socket {
 /// A pool of connections to one daemon.
 pub(crate) struct ConnectionPool {
     pub(crate) daemon: Box<dyn Dial>,
-    idle: Mutex<Vec<SendRequest<Body>>>,
+    idle: Mutex<Vec<(SendRequest<Body>, Instant)>>,
 }
 
 impl ConnectionPool {
@@ -83,6 +88,18 @@ impl ConnectionPool {
             daemon,
             idle: Mutex::default(),
         }
+    }
+
+    /// Opens as many connections as the pool holds, all at once.
+    pub(crate) async fn fill(&self) -> Result<()> {
+        let add = |_| async {
+            let mut sender = self.connect().await?;
+            let ready = sender.ready().await;
+            ready.map_err(|error| self.send_error(&error))?;
+            self.put_idle(sender);
+            Ok(())
+        };
+        try_join_all((0..MAX_IDLE).map(add)).await.map(drop)
     }
 
     /// Sends a request and buffers the response.
@@ -136,15 +153,15 @@ impl ConnectionPool {
 
     fn take_idle(&self) -> Option<SendRequest<Body>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain(|sender| !sender.is_closed());
-        let ready = idle.iter().rposition(SendRequest::is_ready)?;
-        Some(idle.swap_remove(ready))
+        idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < MAX_IDLE_TIME);
+        let ready = idle.iter().rposition(|(sender, _)| sender.is_ready())?;
+        Some(idle.swap_remove(ready).0)
     }
 
     fn put_idle(&self, sender: SendRequest<Body>) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         if idle.len() < MAX_IDLE && !sender.is_closed() {
-            idle.push(sender);
+            idle.push((sender, Instant::now()));
         }
     }
 
