@@ -27,9 +27,9 @@ use crate::network::overlay_keys::OverlayKeys;
 
 /// The VXLAN network identifier, the same on all nodes of a cluster.
 const VNI: u32 = 4096;
-/// Endpoint changes are saved after a delay proportional to the number of service names, because the whole
-/// file is rewritten.
-const SAVE_DELAY_PER_NAME: Duration = Duration::from_millis(10);
+/// Endpoint changes are saved after a delay proportional to the number of service names and peers, because
+/// the whole file is rewritten.
+const SAVE_DELAY_PER_ENTRY: Duration = Duration::from_millis(10);
 const MAX_SAVE_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) fn keys(core: &Core) -> OverlayKeys {
@@ -109,7 +109,7 @@ pub(crate) async fn change_endpoints(core: &Arc<Core>, changes: EndpointChanges)
     if !core.has_unsaved_endpoints.swap(true, Ordering::Relaxed) {
         let (inner, delay) = (
             core.clone(),
-            SAVE_DELAY_PER_NAME * network.names.len() as u32,
+            SAVE_DELAY_PER_ENTRY * (network.names.len() + network.peers.len()) as u32,
         );
         core.spawn("save endpoints", async move {
             tokio::time::sleep(delay.min(MAX_SAVE_DELAY)).await;

@@ -27,8 +27,8 @@ use super::{Device, Peer, PrivateKey};
 pub const SUBCOMMAND: &str = "wireguard-process";
 
 const NOBODY_ID: u32 = 65534;
-/// How often the protocol's timers run.
-const TIMER_INTERVAL: Duration = Duration::from_millis(250);
+/// How often the protocol's timers run, for every peer. The shortest is five seconds.
+const TIMER_INTERVAL: Duration = Duration::from_secs(1);
 /// The most packets handled in one direction before switching to the other.
 const BATCH_SIZE: usize = 64;
 /// The largest IP packet, and room for what WireGuard adds.
