@@ -189,7 +189,7 @@ impl Service {
         let result = async {
             allowed?;
             if verb != "watch" && batching::can_wait(&user, &access) {
-                batching::next_tick(&self.state).await;
+                batching::delay_request(&self.state).await;
             }
             let call = Call {
                 user: user.clone(),

@@ -103,7 +103,7 @@ impl WatchStream {
                 }
             };
             if !self.has_backlog && batching::can_wait(&self.call.user, &self.call.attributes) {
-                batching::next_tick(&self.state).await;
+                batching::delay_events(&self.state).await;
             }
             return Some(self.frame(event));
         }
