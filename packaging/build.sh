@@ -29,6 +29,10 @@ x86_64-unknown-linux-gnu | aarch64-unknown-linux-gnu)
     case $target/$profile in
     */lto | x86_64-*/release) linker=(-- -C target-feature=+crt-static) ;;
     esac
+    # Packed relocations save several MiB of the file and of memory. An older static glibc would not apply them.
+    if [[ $target/$profile == x86_64-*/@(lto|release) ]] && { echo glibc 2.36 && getconf GNU_LIBC_VERSION; } | sort -CV; then
+        linker+=(-C 'link-arg=-Wl,-z,pack-relative-relocs')
+    fi
     [ "$target" = "$host" ] || export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$target")_LINKER=${target/-unknown/}-gcc"
     ;;
 client)
