@@ -3,6 +3,7 @@
 
 mod canary;
 pub mod cluster;
+mod crashes;
 pub mod diagnosis;
 pub mod hook;
 mod late_labels;

@@ -14,6 +14,7 @@ use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
 use crate::converge::Phase;
+use crate::converge::crashes::CrashTimer;
 use crate::converge::diagnosis::Diagnosis;
 use crate::converge::rollout;
 use crate::converge::swarm::RolloutStatus;
@@ -255,12 +256,21 @@ impl Cluster {
         // Kept across polls, because a rollback removes the container that explains the failure.
         let mut diagnosis: Option<Diagnosis> = None;
         let mut diagnosed: Option<Instant> = None;
+        let mut crashes = wait.until.map(|until| CrashTimer::new(until, wait.timeout));
         loop {
             let snapshot = self.poll().await?;
             let service = snapshot
                 .service(&wait.name)
                 .ok_or_else(|| Error::not_found("the service was removed"))?;
-            let (state, suspect) = rollout::evaluate(&snapshot, service, wait);
+            let (mut state, suspect) = rollout::evaluate(&snapshot, service, wait);
+            if let (RolloutStatus::Waiting(_), Some(task), Some(timer)) =
+                (&state, suspect, &mut crashes)
+                && !service.spec.mode.is_job()
+                && let Some(reason) =
+                    timer.check(&task_containers::from_task(&snapshot, service, task))
+            {
+                state = RolloutStatus::Failed(reason);
+            }
             let timed_out = wait
                 .timeout
                 .is_some_and(|timeout| start.elapsed() >= timeout);

@@ -14,6 +14,7 @@ use orc_host::event::{EventFilter, Subject};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
+use crate::converge::crashes::CrashTimer;
 use crate::converge::diagnosis::{Diagnosis, probe_summary};
 use crate::plan::WaitCondition;
 use crate::plan::compare::{has_completed, meets_condition, stays_exited_on_success};
@@ -83,6 +84,7 @@ pub(crate) async fn wait(
     for name in request.containers {
         let mut receiver = events.0.subscribe();
         let mut last = String::new();
+        let mut crashes = CrashTimer::new(condition, request.timeout);
         loop {
             let container = host.inspect_container(name).await?;
             let label = match request.containers.len() {
@@ -105,6 +107,9 @@ pub(crate) async fn wait(
                     state
                 }
             };
+            if let Some(reason) = crashes.check(&container) {
+                return Err(with_diagnosis(host, &container, Error::conflict(reason)).await);
+            }
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 let error = Error::timeout(format!(
                     "{name} is {state} and not {} after {}",
