@@ -311,7 +311,7 @@ sshd:
 target/sops:
 	$(call conda,go-sops)
 
-guides: needs-guides deps-test sshd app-images target/sops ## Runs the three-server guide and the way from Docker to `git push`, with a real dockerd, sshd, sops and ACME server
+guides: needs-guides deps-test sshd app-images target/sops ## Runs the guides for one to three servers and the way from Docker to `git push`, with a real dockerd, sshd, sops and ACME server
 	$(call install,age pip3:python3-pip)
 	tests/compat/reference.sh target/compat/root
 	PATH="$(CURDIR)/target/sops/bin:$$PATH" $(E2E) --include-ignored e2e::manual delivery

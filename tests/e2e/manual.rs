@@ -33,11 +33,13 @@ fn transcript(page: &str, with_commands: bool) -> String {
             (None, None) => "\n".to_owned(),
         }
     };
-    read(page).lines().map(convert).collect()
+    let text: String = read(page).lines().map(convert).collect();
+    let has_commands = text.contains("\n$ orc up ");
+    assert_eq!(has_commands, with_commands, "commands in {page}");
+    text
 }
 
 fn run_pages(lab: &Lab, preludes: &[&str], pages: &[String]) {
-    assert!(pages.concat().contains("\n$ orc up "), "found no commands");
     let preludes = preludes
         .iter()
         .map(|name| read(&format!("tests/e2e/{name}.txt")));
@@ -65,11 +67,35 @@ fn commands_print_what_the_tutorial_shows() {
 #[test]
 #[ignore = "needs sshd: run `make guides`"]
 fn commands_print_what_the_three_server_guide_shows() {
-    let preludes = ["routes/prelude", "manual/images", "manual/three-servers"];
+    let preludes = ["routes/prelude", "manual/images", "manual/servers"];
     let pages = [
         transcript("docs/tutorial.md", false),
         transcript("docs/guides/three-servers.md", true),
         "$ kill $(jobs -p)".to_owned(),
     ];
     run_pages(&lab_with_daemon("servers"), &preludes, &pages);
+}
+
+/// These pages show no output, so a transcript runs their blocks and checks the effect.
+fn run_blocks(name: &str) {
+    let preludes = ["routes/prelude", "manual/images", "manual/servers"];
+    let pages = [
+        transcript("docs/tutorial.md", false),
+        read("tests/e2e/manual/blocks.txt"),
+        read(&format!("tests/e2e/manual/{name}.txt")),
+        "$ kill $(jobs -p)".to_owned(),
+    ];
+    run_pages(&lab_with_daemon(name), &preludes, &pages);
+}
+
+#[test]
+#[ignore = "needs sshd: run `make guides`"]
+fn the_readme_leads_from_a_laptop_to_a_cluster() {
+    run_blocks("readme");
+}
+
+#[test]
+#[ignore = "needs sshd: run `make guides`"]
+fn the_guides_lead_from_one_server_to_a_failover() {
+    run_blocks("one-server");
 }
