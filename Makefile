@@ -56,8 +56,8 @@ help: ## Lists the targets
 needs-%:
 	@CARGO=$(CARGO) tools/make/require.sh rust $(NEEDS)
 
-$(addprefix needs-,test e2e slow firewalld guides upgrade backups apps soak compat clients vm): NEEDS += root clippy
-$(addprefix needs-,demo images corpus kube-answers vm-arm64 bench): NEEDS += root
+$(addprefix needs-,test e2e slow firewalld guides corpus upgrade backups apps soak compat clients vm): NEEDS += root clippy
+$(addprefix needs-,demo images kube-answers vm-arm64 bench): NEEDS += root
 $(addprefix needs-,workflows guides backups compat kube-answers bench): NEEDS += micromamba
 needs-test needs-format: NEEDS += rustfmt
 needs-test-long: NEEDS += commit:HEAD
@@ -258,8 +258,8 @@ kube-answers: needs-kube-answers deps-test target/kube-apiserver ## Records how 
 	mv target/kube-answers.txt tests/compat/kubernetes/answers.txt
 
 corpus: needs-corpus deps-test images ## Tests the archive readers with the full corpus of malicious and mutated archives
-	CORPUS=all $(CARGO) test -p orc-image --lib --locked unpack:: -- --include-ignored
-	CORPUS=all $(CARGO) test -p orc --test orc --locked e2e::hostile
+	CORPUS=all $(LINTED) $(CARGO) test --workspace --all-features --locked --lib unpack:: -- --include-ignored
+	CORPUS=all $(E2E) e2e::hostile
 
 # The number of seeds, and the first. To run one: `SIM_SEED=n cargo test -p orc-store --lib sim::seeds`.
 SIM_SEEDS ?= 1000
