@@ -9,3 +9,4 @@ mod digest;
 mod hazards;
 pub mod job;
 pub mod release;
+mod replay;

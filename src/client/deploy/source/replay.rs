@@ -1,0 +1,172 @@
+//! Deploys a stored revision of a source again: for a rollback, a redeploy, scaling, or the restore after a failure.
+
+use orc_base::Result;
+use orc_compose::model::Project;
+use orc_compose::model::service::Service;
+use orc_compose::plan::Up;
+use orc_compose::record::{Revision, untrusted};
+use orc_docker_api::sources::{Action, Deployed, Report, Request, Status, is_in_checkout};
+use orc_terminal::out;
+
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::rollback;
+use crate::source::checkout::allow_flags;
+use crate::source::release::{Phase, Release, latest, log_error};
+use crate::target::select;
+
+impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
+    /// A revision has no secrets, so they come from its newest commit, or else from the deployed one.
+    fn commits<'r>(&'r self, revision: &'r Revision) -> impl Iterator<Item = &'r String> {
+        let deployed = self.checkout.job.source.deployed.iter();
+        let own = deployed
+            .clone()
+            .filter(|deployed| deployed.revision == revision.number);
+        own.map(|own| &own.commit)
+            .chain(&revision.commit)
+            .chain(deployed.map(|deployed| &deployed.commit))
+    }
+
+    /// Only if the alternative is an outage may the secrets of another commit stand in.
+    async fn checkout_of(&self, revision: &Revision, is_restore: bool) -> Result<Project> {
+        let needs_own = !is_restore && revision.file()?.get("secrets").is_some();
+        for commit in self
+            .commits(revision)
+            .filter(|_| is_in_checkout(&revision.working_dir))
+        {
+            match self.load(commit).await {
+                Ok(project) => return Ok(project),
+                Err(error) if needs_own => {
+                    return Err(error.within(format!("read the secrets of commit {commit:.12}")));
+                }
+                Err(error) => out::warning(&format!(
+                    "cannot use the secrets of commit {commit:.12}: {error}"
+                )),
+            }
+        }
+        let mut project = self.context.project.clone();
+        project.working_dir.clone_from(&revision.working_dir);
+        // A user deployed it, and has probably given the source the same variables.
+        if let Ok(failed) = self.checkout.load("") {
+            (project.environment, project.selected) =
+                (failed.project.environment, failed.project.selected);
+        }
+        Ok(project)
+    }
+
+    pub(super) async fn replay(
+        &self,
+        revision: &Revision,
+        request: &Request,
+        phase: &mut Phase,
+    ) -> Result<Report> {
+        let project = self
+            .checkout_of(revision, request.revision.is_none())
+            .await?;
+        // A failed release may have moved the project.
+        let target = select::open(
+            self.context.connection,
+            self.context.options,
+            &project,
+            None,
+        )
+        .await?
+        .target;
+        let context = &ProjectContext {
+            target,
+            ..self.context.with_project(&project)
+        };
+        let options = Up {
+            wait: true,
+            allow_empty_volumes: request.allow_empty_volumes,
+            ..Up::default()
+        };
+        // Only the restore after a failure returns to what ran a moment ago.
+        if request.revision.is_some() {
+            let missing = self.checkout.missing_grants(context).await?;
+            if !missing.is_empty() {
+                return Ok(Report::new(
+                    Status::Blocked,
+                    format!(
+                        "needs access to the host that the source no longer has: {}",
+                        allow_flags(&missing)
+                    ),
+                ));
+            }
+        }
+        *phase = Phase::Deploy;
+        if let Some((service, replicas)) = &request.scale {
+            Box::pin(rollback::scale(context, service, *replicas)).await?;
+        } else if request.action == Action::Redeploy {
+            Box::pin(rollback::redeploy(context, options)).await?;
+        } else {
+            Box::pin(roll_back(context, revision, options)).await?;
+        }
+        let commit = self.commits(revision).next().cloned();
+        let revision = latest(context).await?;
+        Ok(Report {
+            deployed: commit.clone().map(|commit| Deployed {
+                commit,
+                revision,
+                digest: String::new(),
+            }),
+            commit,
+            ..Report::new(Status::Succeeded, format!("runs as revision {revision}"))
+        })
+    }
+
+    /// Returns what runs now.
+    pub(super) async fn restore(&self, good: &Revision) -> String {
+        out::note(&format!("Restoring revision {}", good.number));
+        let request = Request {
+            action: Action::Rollback,
+            ..Request::default()
+        };
+        let restored = self
+            .within_timeout(Box::pin(self.replay(good, &request, &mut Phase::Load)))
+            .await;
+        let verb = restored
+            .inspect_err(log_error)
+            .map_or("could not be", |_| "was");
+        format!("revision {} {verb} restored", good.number)
+    }
+}
+
+/// An old migration may refuse the newer schema, which must not keep the other services from returning.
+async fn roll_back(context: &ProjectContext<'_>, revision: &Revision, up: Up) -> Result<u64> {
+    let attempt =
+        async |up| Box::pin(rollback::roll_back(context, Some(revision.number), up)).await;
+    let error = match attempt(up.clone()).await {
+        Err(error) => error,
+        done => return done,
+    };
+    let project = untrusted::definition(revision, &context.project.name)?;
+    let running = context
+        .target
+        .running(context, &context.observe().await?)
+        .await?;
+    let (one_shot, others): (Vec<_>, Vec<_>) = project
+        .services
+        .values()
+        .partition(|service| project.runs_to_completion(service));
+    let has_failed = |service: &&Service| {
+        running
+            .services
+            .get(&service.name)
+            .is_some_and(|found| found.is_failing)
+    };
+    if others.is_empty() || !one_shot.iter().any(has_failed) {
+        return Err(error);
+    }
+    out::warning(&format!(
+        "{error}: continuing without the one-shot services"
+    ));
+    let names = others.into_iter().map(|service| service.name.clone());
+    attempt(Up {
+        services: names
+            .filter(|name| revision.services.get(name).is_some_and(|old| !old.stopped))
+            .collect(),
+        no_deps: true,
+        ..up
+    })
+    .await
+}
