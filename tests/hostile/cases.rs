@@ -36,6 +36,8 @@ pub struct Case {
     pub layers: Vec<Vec<u8>>,
     /// Whether the archive is non-standard in a way that is accepted only in a layer with a known digest.
     pub needs_digest: bool,
+    /// Whether the stream ends right after a file's data, as from a Go client that does not close its writer.
+    pub is_unpadded: bool,
     /// The expected result when extracted as a layer, with whiteouts applied.
     layer: Expected,
     /// The expected result when extracted as plain files.
@@ -65,6 +67,7 @@ impl Case {
                 .iter()
                 .flatten()
                 .any(|entry| matches!(entry.kind, Kind::File(_)) && entry.name.ends_with(b"/")),
+            is_unpadded: false,
             layer: expected(layers, WhiteoutMode::Layer),
             plain: expected(layers, WhiteoutMode::Plain),
             build: expected(layers, WhiteoutMode::Build),
@@ -86,6 +89,7 @@ impl Case {
             name: name.into(),
             layers: vec![stream],
             needs_digest: false,
+            is_unpadded: false,
             layer: Expected::Rejected(messages.clone()),
             plain: Expected::Rejected(messages.clone()),
             build: Expected::Rejected(messages),
@@ -99,6 +103,7 @@ impl Case {
             name: name.into(),
             layers: vec![stream],
             needs_digest: false,
+            is_unpadded: false,
             layer: expected(&layers, WhiteoutMode::Layer),
             plain: expected(&layers, WhiteoutMode::Plain),
             build: expected(&layers, WhiteoutMode::Build),

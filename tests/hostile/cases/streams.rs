@@ -59,12 +59,12 @@ fn end_markers() -> Vec<Case> {
     for (description, zeros) in [("no end", 0), ("half an end", 512)] {
         cases.push(Case::nonstandard(description, end(zeros), &entries));
     }
-    for (description, cut) in [("no padding", 4024), ("half the padding", 4060)] {
-        cases.push(Case::nonstandard(
-            description,
-            complete[..cut].to_vec(),
-            &entries[..2],
-        ));
+    for (description, padding) in [("no padding", 0), ("half the padding", 36)] {
+        let stream = complete[..4024 + padding].to_vec();
+        cases.push(Case {
+            is_unpadded: padding == 0,
+            ..Case::nonstandard(description, stream, &entries[..2])
+        });
     }
     cases.push(Case::nonstandard("nothing at all", Vec::new(), &[]));
     cases.push(Case::equivalent_to(

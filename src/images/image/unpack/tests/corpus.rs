@@ -77,6 +77,9 @@ fn check_outcome(
     case: &Case,
     outcome: &Result<Vec<PathBuf>>,
 ) -> Option<String> {
+    // Like Docker's, `import` accepts an unpadded end.
+    let is_tolerated = case.is_unpadded && reader.name == "import";
+    let lacks_digest = case.needs_digest && !reader.verifies_digest && !is_tolerated;
     match (case.expected(reader.whiteout_mode), outcome) {
         (_, Err(error)) if !is_one_line(&error.to_string()) => {
             Some(format!("says it in no short line: {error}"))
@@ -84,10 +87,8 @@ fn check_outcome(
         (Expected::Contained, _) => None,
         (_, Err(_)) if reader.rejects_all => None,
         (_, Ok(_)) if reader.rejects_all => Some("is taken for images".into()),
-        (_, Err(_)) if case.needs_digest && !reader.verifies_digest => None,
-        (_, Ok(_)) if case.needs_digest && !reader.verifies_digest => {
-            Some("is accepted without a digest".into())
-        }
+        (_, Err(_)) if lacks_digest => None,
+        (_, Ok(_)) if lacks_digest => Some("is accepted without a digest".into()),
         (Expected::Rejected(_), Ok(_)) => Some("is not refused".into()),
         (Expected::Rejected(words), Err(error)) => {
             let text = error.to_string();
