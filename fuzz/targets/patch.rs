@@ -3,6 +3,7 @@
 #![no_main]
 
 #[path = "../../src/cluster/apiserver/patch/mod.rs"]
+#[expect(dead_code, reason = "only the patches are fuzzed")]
 mod patch;
 
 use libfuzzer_sys::{Corpus, fuzz_target};

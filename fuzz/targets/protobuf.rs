@@ -3,6 +3,7 @@
 #![no_main]
 
 #[path = "../../src/cluster/apiserver/protobuf/mod.rs"]
+#[expect(dead_code, reason = "only the decoder is fuzzed")]
 mod protobuf;
 
 use libfuzzer_sys::fuzz_target;
