@@ -58,7 +58,8 @@ impl Mirror {
     }
 
     /// Whether [`Mirror::remove`] could have anything to do. This needs no exclusive access.
-    pub fn may_contain(directory: &Path, is_selected: impl Fn(&[u8]) -> bool) -> bool {
+    pub fn may_contain(directory: &Path, is_selected: impl Fn(&[u8], bool) -> bool) -> bool {
+        let is_selected = Self::selector(directory, is_selected);
         read_index(directory).is_none_or(|versions| {
             let is_leaf = |name: &[u8]| !has_descendants(&versions, name);
             versions
@@ -67,8 +68,23 @@ impl Mirror {
         })
     }
 
-    /// Removes the selected entries, except for directories that still contain others.
-    pub fn remove(self, is_selected: impl Fn(&[u8]) -> bool) -> Result<()> {
+    /// Looks up whether an entry is a directory only if the answer depends on it.
+    fn selector<F: Fn(&[u8], bool) -> bool>(
+        directory: &Path,
+        is_selected: F,
+    ) -> impl Fn(&[u8]) -> bool + use<F> {
+        let files = Self::files(directory);
+        move |name| {
+            let found = || files.join(OsStr::from_bytes(name)).symlink_metadata();
+            is_selected(name, false)
+                && (is_selected(name, true) || !found().is_ok_and(|found| found.is_dir()))
+        }
+    }
+
+    /// Removes the selected entries, except for directories that still contain others. `is_selected` gets a name and
+    /// whether it is a directory, and may select a directory only if it would select a file of that name.
+    pub fn remove(self, is_selected: impl Fn(&[u8], bool) -> bool) -> Result<()> {
+        let is_selected = Self::selector(&self.directory, is_selected);
         let mut update = self.update(|_| false, Versions::new())?;
         let (root, versions) = (update.root()?, &mut update.mirror.versions);
         let selected = Vec::from_iter(versions.keys().filter(|name| is_selected(name)).cloned());

@@ -3,7 +3,9 @@
 //! A directory is transferred once the plan is known, so only the paths that steps read are requested.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use orc_archive::linux::mirror::Mirror;
@@ -15,6 +17,7 @@ use orc_linux::root::Root;
 
 use crate::executor::shared::BuildState;
 use crate::request::Request;
+use crate::source::view::{Include, apply_ignore};
 use orc_dockerfile::graph::{CopyFrom, Mount, Op, Plan, StepId};
 use orc_dockerfile::syntax::ignore::Ignore;
 use orc_dockerfile::syntax::paths;
@@ -68,7 +71,10 @@ pub(crate) async fn remove_excluded(
     blocking(move || {
         let mut key = vec![key.as_str()];
         key.extend(is_dockerfile_specific.then(|| dockerfile_name(&shared)));
-        let is_excluded = |name: &[u8]| ignore.excludes(&String::from_utf8_lossy(name));
+        // A directory in which an exception could apply exists for a step that names it, so the client sends it.
+        let is_excluded = |name: &[u8], is_directory| {
+            apply_ignore(&ignore, Path::new(OsStr::from_bytes(name)), is_directory) == Include::No
+        };
         shared.store().remove_from_mirrors(&key, is_excluded)
     })
     .await

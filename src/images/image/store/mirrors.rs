@@ -26,7 +26,7 @@ impl Store {
     pub fn remove_from_mirrors(
         &self,
         key: &[&str],
-        is_selected: impl Fn(&[u8]) -> bool,
+        is_selected: impl Fn(&[u8], bool) -> bool,
     ) -> Result<()> {
         let (mounts, prefix) = (&self.0.cache_mounts, prefix(key));
         for name in mounts.list()? {

@@ -102,6 +102,22 @@ fn unread_files_are_not_opened_and_leave_the_mirror() {
 }
 
 #[test]
+fn an_excluded_directory_that_a_step_names_is_sent_once() {
+    let (mut project, daemon) = (Project::with_files(&["a/b", "b"]), Daemon::new());
+    let mut build = |instructions, rules| {
+        project.configure(instructions, rules);
+        let (image, sent) = daemon.build(Transport::Orc, &project, None);
+        image.unwrap();
+        sent
+    };
+    assert_eq!(build("COPY a/* b /x/", "a\n!a/a"), names(["a", "b"]));
+    assert_eq!(build("COPY a/* b /x/", "a\n!a/a"), names([]));
+    // The same rules remove a file, also from a mirror that the build does not update.
+    build("", "b\n!b/a");
+    assert_eq!(daemon.files(), names([]));
+}
+
+#[test]
 fn a_base_image_decides_what_is_read() {
     let (mut project, daemon) = (Project::with_files(&["a", "b", "c"]), Daemon::new());
     project.configure("ENV FILE=a\nONBUILD COPY b /", "");
