@@ -9,13 +9,13 @@ export ORC_BIN
 cd "$(dirname "$0")/.."
 # A capitalized word is the heading of the next table.
 benchmarks=(
-    Containers host-{run,compose,memory} rootless compose-{projects,config,durability} dns host-{scale,cycles}
+    Containers host-{run,compose,memory} rootless compose-{projects,config,durability} dns
     Images host-{pull,rebuild}
     Backups backup
     Routes proxy cluster-{wake,overlay}
     Dashboard dashboard
     Clusters host-{swarm,spread} cluster-{apiserver,load,failover,vip,loss} sched store
-    Scale compose-neighbours cluster-agents nodes
+    Scale compose-neighbours cluster-agents nodes host-{cycles,scale}
 )
 
 run() { # NAME [PART]
