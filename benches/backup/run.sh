@@ -49,7 +49,7 @@ freeze() { # DETAILS
     figure "$title, freeze with $1" "$(sed -n 's/.*frozen for \(.*\) ms/\1/p' log)" ms "$([ "$type" = ext4 ] || echo '<= 1000')" ''
 }
 
-for megabytes in ${BENCH_MEGABYTES:-1000 10000}; do
+for megabytes in ${BENCH_MEGABYTES:-10000}; do
     for type in ext4 btrfs; do
         title="$megabytes MB on $type" data=$ORC_DATA_ROOT/volumes/bench_data/_data
         truncate --size $((megabytes * 5 / 2 + 2000))MB disk.img

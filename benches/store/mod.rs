@@ -24,7 +24,7 @@ use crate::measure::{millis, report_metric};
 /// Duration of one sample.
 const SAMPLE_DURATION: Duration = Duration::from_secs(2);
 const ROUNDS: usize = 3;
-const CLIENTS: [usize; 3] = [1, 16, 64];
+const CLIENTS: [usize; 2] = [1, 64];
 pub(crate) const VALUE_SIZE: usize = 256;
 const KEYS: usize = 1000;
 
