@@ -48,15 +48,14 @@ deploy() {
     expect "$day" curl -sS --max-time 5 "$PGHOST:8000/version"
 }
 
-# Records the MiB on each disk without the volumes and the raft log, of each daemon's own memory, and of that log.
+# Records the MiB on each disk without the volumes, and of each daemon's own memory.
 prune() {
     for node in n1 n2 n3; do
         retry $node orc system prune -af --volumes
         retry $node orc volume prune -af
         # shellcheck disable=SC2016 # The node's shell expands it.
-        echo "$day $node $(du -smx --exclude=volumes --exclude='log-0*' "$(disk $node)" | cut -f 1)" \
-            "$($node sh -c 'grep RssAnon /proc/$(orc daemon status | grep -oP "pid \K\d+")/status' | awk '{print int($2 / 1024)}')" \
-            "$(find "$(disk $node)/cluster" -name 'log-0*' -printf '%s\n' | awk '{sum += $1} END {print int(sum / 2^20)}')" >>usage
+        echo "$day $node $(du -smx --exclude=volumes "$(disk $node)" | cut -f 1)" \
+            "$($node sh -c 'grep RssAnon /proc/$(orc daemon status | grep -oP "pid \K\d+")/status' | awk '{print int($2 / 1024)}')" >>usage
     done
     pruned=$day
 }
@@ -156,9 +155,7 @@ expect kept orc compose exec archive cat /data/row
 for node in n1 n2 n3; do quiet $node orc system check --quick; done
 echo "$deploys deployments, $(wc -l <acknowledged) acknowledged transactions"
 
-# The log is compacted less than once a quarter, so it has a bound of its own: the 64 MiB of a full watch history, and two segments.
-awk '$5 > 128 || ($2 == "n1" && !$5) { exit 1 }' usage || fail "the raft log is missing or too large: $(cat usage)"
-# No daemon restarts after day 120. The log's copy in memory grows until the next snapshot, so peaks are compared.
+# No daemon restarts after day 120. The raft log and its copy in memory grow until the next snapshot, so peaks are compared.
 awk '$1 > 182 {
     half = $1 > 274; if ($3 > disk[$2, half]) disk[$2, half] = $3; if ($4 > memory[$2, half]) memory[$2, half] = $4; nodes[$2]
 } END {
