@@ -25,9 +25,9 @@ use crate::frame::{self, Header};
 use crate::keys::Keyring;
 use crate::metrics::FSYNC_DURATION;
 
-/// The size at which the log rolls over to a new segment.
-const SEGMENT_BYTES: u64 = 32 << 20;
-/// The largest segment that is accepted. The last frame may extend past [`SEGMENT_BYTES`].
+/// The size at which the log rolls over to a new segment, and so how much of what is purged may stay on disk.
+const SEGMENT_BYTES: u64 = 8 << 20;
+/// The largest segment that is accepted. The last frame may extend past [`SEGMENT_BYTES`], which is 32 MiB in 0.3.0.
 const MAX_SEGMENT_BYTES: usize = 192 << 20;
 /// Segments are extended with zeros in steps of this size.
 const PREALLOCATE_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 1 << 20 };
@@ -544,6 +544,20 @@ mod tests {
         let (_, contents) = fixture.open().unwrap();
         assert_eq!((contents.first_index, contents.entries.len()), (30, 1));
         assert_eq!(contents.metadata[&0], "vote");
+    }
+
+    #[test]
+    fn compacting_a_log_of_16_mib_frees_disk_space() {
+        let fixture = Fixture::new();
+        let (mut log, _) = fixture.open().unwrap();
+        let large = "x".repeat(1 << 20);
+        for index in 1..=16 {
+            log.write(&[append(index, &large)]).unwrap();
+        }
+        log.write(&[Record::Purge { upto: 12 }]).unwrap();
+        let files = fixture.files();
+        let bytes: u64 = files.iter().map(|f| f.metadata().unwrap().len()).sum();
+        assert!(bytes < 9 << 20, "{bytes} bytes in {files:?}");
     }
 
     #[test]
