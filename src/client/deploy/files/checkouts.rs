@@ -11,6 +11,11 @@ use crate::data::outdated::OVERRIDE_HINT;
 use crate::files::names::with_location;
 use crate::files::server::ServerState;
 
+/// Whether the user deploys a directory of their own on the server.
+pub(super) fn is_chosen(server: &ServerState, project: &Project, up: &Up) -> bool {
+    server.is_local && !project.remote.is_cached && !up.rollback
+}
+
 /// Returns `root` or `previous`, and a warning if one of the two is left out. A local change replaces what `is_config`.
 pub(super) async fn choose(
     server: &ServerState,
@@ -20,7 +25,7 @@ pub(super) async fn choose(
     is_config: bool,
 ) -> Result<(PathBuf, Option<String>)> {
     let (name, old) = (with_location(project, root), previous.display());
-    let is_users_choice = server.is_local && !project.remote.is_cached && !up.rollback;
+    let is_users_choice = is_chosen(server, project, up);
     let (before, now) = tokio::try_join!(
         server.inspect("", &previous, false),
         server.inspect("", root, false)

@@ -31,10 +31,12 @@ impl Planner<'_> {
             .path_of(project, root)
             .filter(|_| bind.is_some() || server.volume_node(&name).is_none());
         let is_in_cache = project.remote.is_cached && known.is_none() && !self.is_versioned(root);
-        let is_other = |path: &PathBuf| {
-            *path != os::daemon_path(root) && os::canonicalize(root).ok().as_ref() != Some(path)
-        };
-        let previous = known.filter(is_other);
+        // A failed release may have bound the volume to a path that no service then mounted.
+        let unrecorded = bind
+            .filter(|_| server.options.cluster && checkouts::is_chosen(server, project, self.up))
+            .map(|bind| bound_path(bind, root));
+        let is_known = known.is_some();
+        let previous = known.or(unrecorded).filter(|path| !is_same(root, path));
         let path = self.server_path(root, previous.clone(), bind).await?;
         let (client_kind, remote) = (kind(root)?, server.inspect("", &path, false).await?.kind);
         let is_file =
@@ -99,13 +101,10 @@ impl Planner<'_> {
         let is_config = !version.is_empty();
         if let Some(bind) = bind.filter(|bind| bind.name == planned.name && planned.node.is_empty())
         {
-            let is_elsewhere = bind
-                .labels
-                .get(DIRECTORY_LABEL)
-                .is_some_and(|bound| os::daemon_path(&path) != Path::new(bound));
+            let is_elsewhere = !is_same(&path, &bound_path(bind, &path));
             if is_on_server
                 && (previous.is_some() && path == root
-                    || is_elsewhere && self.up.rollback && remote.has_content())
+                    || is_elsewhere && (is_known || self.up.rollback && remote.has_content()))
             {
                 (planned.attach.path, planned.attach.rebind) = (Some(path.clone()), true);
             }
@@ -384,4 +383,20 @@ impl Planner<'_> {
             root.is_file(),
         )))
     }
+}
+
+/// Whether the daemon's `path` is the client's `own`.
+fn is_same(own: &Path, path: &Path) -> bool {
+    path == os::daemon_path(own) || os::canonicalize(own).is_ok_and(|own| own == path)
+}
+
+/// What `bind` shows in place of `path`. The volume of a file is bound to the directory that has it.
+fn bound_path(bind: &Volume, path: &Path) -> PathBuf {
+    let file = || {
+        let file = os::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+        Path::new(&bind.mountpoint).join(file.file_name().unwrap_or_default())
+    };
+    bind.labels
+        .get(DIRECTORY_LABEL)
+        .map_or_else(file, PathBuf::from)
 }
