@@ -17,7 +17,7 @@ use orc_apiserver::server::service::Service;
 use orc_apiserver::server::state::ServerDeps;
 use orc_apiserver::{LocalObjects, Settings};
 use orc_base::clock::SystemClock;
-use orc_base::{Clock, Error, Result};
+use orc_base::{Clock, Error, Result, Time};
 use orc_kube::kinds::{NAMESPACE, SERVICE_ACCOUNT};
 use orc_kube::pki::ca::{DEFAULT_NODE_VALIDITY, IssuedCertificate};
 use orc_kube::pki::identity::{AltName, NodeIdentity, Role, Subject};
@@ -179,11 +179,14 @@ impl Cluster {
 
     /// Issues a certificate for `subject`.
     pub(crate) fn certificate(&self, subject: &Subject) -> Arc<ReloadableCert> {
-        let signer = self.roots.signer().unwrap();
-        let issued = signer
-            .issue(subject, SystemClock.now(), DEFAULT_NODE_VALIDITY)
-            .unwrap();
+        let issued = self.issue(subject, SystemClock.now());
         Arc::new(ReloadableCert::new(&issued.certificate, &issued.key).unwrap())
+    }
+
+    /// The certificate is valid for [`DEFAULT_NODE_VALIDITY`] from `now`.
+    pub(crate) fn issue(&self, subject: &Subject, now: Time) -> IssuedCertificate {
+        let signer = self.roots.signer().unwrap();
+        signer.issue(subject, now, DEFAULT_NODE_VALIDITY).unwrap()
     }
 
     pub(crate) fn trust(&self) -> Arc<TrustStore> {
@@ -203,11 +206,7 @@ impl Cluster {
 
     /// Writes the kubeconfig `name` with a certificate for `subject`.
     pub(crate) fn write_subject_kubeconfig(&self, name: &str, subject: &Subject) {
-        let signer = self.roots.signer().unwrap();
-        let issued = signer
-            .issue(subject, SystemClock.now(), DEFAULT_NODE_VALIDITY)
-            .unwrap();
-        self.write_kubeconfig(name, &issued);
+        self.write_kubeconfig(name, &self.issue(subject, SystemClock.now()));
     }
 
     fn write_kubeconfig(&self, name: &str, issued: &IssuedCertificate) {

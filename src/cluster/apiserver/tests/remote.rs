@@ -6,8 +6,11 @@ use std::sync::Arc;
 use futures_util::StreamExt as _;
 use futures_util::future::{join_all, try_join_all};
 use orc_base::clock::SystemClock;
+use orc_base::{Clock as _, Time};
 use orc_kube::kinds::{CONFIG_MAP, NODE};
+use orc_kube::pki::ca::DEFAULT_NODE_VALIDITY;
 use orc_kube::pki::identity::{NodeIdentity, Role, Subject};
+use orc_kube::pki::reloadable::ReloadableCert;
 use orc_kube::pki::tls;
 use orc_kube::pki::trust::allow_all_peers;
 use orc_kube::remote::{Member, RemoteObjects};
@@ -25,11 +28,14 @@ fn members(name: &str) -> Vec<Member> {
 }
 
 fn objects(cluster: &Cluster, subject: &Subject) -> RemoteObjects {
-    let certificate = Some(cluster.certificate(subject));
+    connect(cluster, cluster.certificate(subject))
+}
+
+fn connect(cluster: &Cluster, certificate: Arc<ReloadableCert>) -> RemoteObjects {
     let protocols = tls::API_PROTOCOLS;
     let clock = Arc::new(SystemClock);
     let tls = tls::client_config(
-        certificate,
+        Some(certificate),
         cluster.trust(),
         allow_all_peers(),
         protocols,
@@ -88,6 +94,25 @@ fn batched_watches_deliver_every_event_in_order() {
                 .collect::<Vec<_>>()
         });
         assert_eq!(join_all(received).await, vec![names; 80]);
+    });
+}
+
+#[test]
+fn a_watch_ends_with_its_certificate_and_resumes_only_with_a_renewed_one() {
+    run_isolated(|cluster| async move {
+        let now = SystemClock.now();
+        let validity = i64::try_from(DEFAULT_NODE_VALIDITY.as_secs()).unwrap();
+        let old = cluster.issue(&worker(), Time::from_secs(now.secs() - validity + 15));
+        let certificate = Arc::new(ReloadableCert::new(&old.certificate, &old.key).unwrap());
+        let remote = connect(&cluster, certificate.clone());
+        let (scope, options) = (Scope::all(&NODE), WatchOptions::default());
+        let mut watch = remote.watch(&scope, &options).await.unwrap();
+        let last = watch.next().await;
+        assert!(last.is_none(), "{last:?}");
+        remote.watch(&scope, &options).await.unwrap_err();
+        let new = cluster.issue(&worker(), now);
+        certificate.replace(&new.certificate, &new.key).unwrap();
+        drop(remote.watch(&scope, &options).await.unwrap());
     });
 }
 

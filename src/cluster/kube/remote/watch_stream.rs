@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::object::Object;
 use crate::objects::{Watch, WatchEvent};
 use crate::remote::response::{ApiResponse, bad_response};
-use crate::status::{Result, Status};
+use crate::status::{Reason, Result, Status};
 
 /// Large enough for the largest object and its event envelope.
 const MAX_LINE_BYTES: usize = 8 << 20;
@@ -27,6 +27,9 @@ pub(super) fn watch(response: ApiResponse) -> Watch {
             Ok(None) => None,
             Ok(Some(line)) => match parse_event(&line) {
                 Ok(event) => Some((Ok(event), Some(lines))),
+                // The certificate of the handshake has expired, and may have been renewed since. If not, the
+                // caller's next watch is refused.
+                Err(status) if status.reason() == Reason::Unauthorized => None,
                 Err(status) => Some((Err(status), None)),
             },
             Err(status) => Some((Err(status), None)),
