@@ -535,14 +535,14 @@ mod tests {
         let (mut log, _) = fixture.open().unwrap();
         let large = "x".repeat(3 << 20);
         log.write(&[metadata(0, "vote")]).unwrap();
-        for index in 1..=30 {
+        for index in 1..=32 {
             log.write(&[append(index, &large)]).unwrap();
         }
         assert!(fixture.files().len() > 2);
-        log.write(&[Record::Purge { upto: 29 }]).unwrap();
+        log.write(&[Record::Purge { upto: 31 }]).unwrap();
         assert_eq!(fixture.files().len(), 1);
         let (_, contents) = fixture.open().unwrap();
-        assert_eq!((contents.first_index, contents.entries.len()), (30, 1));
+        assert_eq!((contents.first_index, contents.entries.len()), (32, 1));
         assert_eq!(contents.metadata[&0], "vote");
     }
 
