@@ -166,34 +166,24 @@ pub(crate) fn extra_hosts(node: Node, field_path: &FieldPath<'_>) -> Result<Node
                         field_path.error(&item.span, "must be a string such as `name=1.2.3.4`")
                     );
                 };
-                for address in addresses.split(',') {
-                    hosts.push(host_entry(name, address, item));
-                }
+                hosts.extend(host_entries(name, addresses, item));
             }
         }
         Value::Map(map) => {
             for (name, entry) in map.iter() {
-                match &entry.node.value {
-                    Value::List(addresses) => {
-                        for address in addresses {
-                            let text = address.scalar().ok_or_else(|| {
-                                field_path
-                                    .key(name)
-                                    .error(&address.span, "must be a string")
-                            })?;
-                            hosts.push(host_entry(name, &text, address));
-                        }
-                    }
-                    _ => {
-                        let text = entry.node.scalar().ok_or_else(|| {
-                            field_path
-                                .key(name)
-                                .error(&entry.node.span, "must be a string")
-                        })?;
-                        for address in text.split(',') {
-                            hosts.push(host_entry(name, address, &entry.node));
-                        }
-                    }
+                let field_path = field_path.key(name);
+                if name.contains('=') {
+                    return Err(field_path.error(&entry.key, "a host name cannot contain `=`"));
+                }
+                let items = match &entry.node.value {
+                    Value::List(items) => items.as_slice(),
+                    _ => std::slice::from_ref(&entry.node),
+                };
+                for item in items {
+                    let addresses = item
+                        .scalar()
+                        .ok_or_else(|| field_path.error(&item.span, "must be a string"))?;
+                    hosts.extend(host_entries(name, &addresses, item));
                 }
             }
         }
@@ -210,13 +200,16 @@ fn split_host(text: &str) -> Option<(&str, &str)> {
     text.split_once('=').or_else(|| text.split_once(':'))
 }
 
-fn host_entry(name: &str, address: &str, source: &Node) -> Node {
-    let address = address.trim();
-    let address = address
-        .strip_prefix('[')
-        .and_then(|inner| inner.strip_suffix(']'))
-        .unwrap_or(address);
-    Node::new(format!("{}={}", name.trim(), address.trim()), &source.span)
+/// Returns one item for each of the comma-separated `addresses`. Reading an item again does not change it.
+fn host_entries(name: &str, addresses: &str, source: &Node) -> impl Iterator<Item = Node> {
+    addresses.split(',').map(str::trim).map(|address| {
+        let address = address
+            .strip_prefix('[')
+            .and_then(|inner| inner.strip_suffix(']'))
+            .filter(|inner| !inner.contains('['))
+            .unwrap_or(address);
+        Node::new(format!("{}={}", name.trim(), address.trim()), &source.span)
+    })
 }
 
 /// Accepts a single number or `{soft: …, hard: …}`.
