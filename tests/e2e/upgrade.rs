@@ -110,6 +110,19 @@ fn released_erofs_layer_and_backup_are_read() {
 }
 
 #[test]
+fn released_sources_project_records_and_credentials_are_read() {
+    for release in &fixtures::RELEASES[3..] {
+        let lab = Lab::new("upgrade-projects");
+        fixtures::extract(&format!("{release}/projects.tar.gz"), lab.path());
+        let transcript = format!("{}/tests/e2e/upgrade_projects.txt", crate::REPOSITORY);
+        let transcript = std::fs::read_to_string(transcript).expect("read the transcript");
+        let mut shell = lab.command(["bash"]);
+        shell.env("FIXTURES", fixtures::path(release));
+        replay(&mut shell, lab.path().join("work"), &[transcript]);
+    }
+}
+
+#[test]
 fn released_routes_are_read() {
     fixtures::RELEASES.into_iter().skip(1).for_each(read_routes);
 }
