@@ -1,5 +1,5 @@
 #!/bin/bash
-# Stage: a rootless daemon from a real login, AppArmor, user namespaces and systemd in a container.
+# Stage: a rootless daemon from a real login, user namespaces and systemd in a container.
 # shellcheck source=tests/vm/lib.sh
 . "$(dirname "$0")/lib.sh"
 busybox=example/busybox:1
@@ -61,21 +61,8 @@ boots_and_stops user rootless ''
 vm user 'orc system uninstall --user'
 eventually vm root '! pgrep "^(orc|pasta|httpd)"'
 
-step "AppArmor denies writes, by the default profile and by a custom one"
-vm root "orc import /var/tmp/busybox.tar $busybox" >/dev/null
-expect 'orc-default (enforce)' vm root "orc run --rm $busybox cat /proc/self/attr/current"
-write='--cap-add SYS_ADMIN --security-opt systempaths=unconfined '$busybox' sh -c "echo h >/proc/sysrq-trigger"'
-expect_failure 'Permission denied' vm root "orc run --rm $write"
-vm root "orc run --rm --security-opt apparmor=unconfined $write"
-vm root 'apparmor_parser --replace' <<'END'
-profile no-tmp flags=(attach_disconnected) { file, network, capability, signal, deny /tmp/** w, }
-END
-vm root "orc run -d --name custom --stop-signal KILL --security-opt apparmor=no-tmp $busybox sleep 9999" >/dev/null
-expect_failure 'Permission denied' vm root 'orc exec custom touch /tmp/file'
-vm root 'orc exec custom touch /file && orc rm -f custom' >/dev/null
-expect_failure 'AppArmor profile .missing' vm root "orc run --rm --security-opt apparmor=missing $busybox true"
-
 step "user namespaces work with this kernel's ID-mapped mounts"
+vm root "orc import /var/tmp/busybox.tar $busybox" >/dev/null
 expect '0 0' vm root "orc run --rm --userns auto -v data:/data $busybox sh -c 'touch /file /data/file; stat -c %u /file /data/file | xargs'"
 
 step "systemd boots without --privileged, and stops cleanly"

@@ -9,10 +9,14 @@ profile orc-default flags=(attach_disconnected,mediate_deleted) {
   deny mount,
 
   # Other containers have this profile too; their namespaces keep them apart.
+  # With kernel.apparmor_restrict_unprivileged_unconfined=1, a process that enters the profile without
+  # CAP_MAC_OVERRIDE gets it stacked on `unconfined`, and the plain name does not match that label.
   signal (receive),
   signal (send) peer=orc-default,
+  signal (send) peer="orc-default//&unconfined",
   ptrace (readby, tracedby),
   ptrace (read, trace) peer=orc-default,
+  ptrace (read, trace) peer="orc-default//&unconfined",
 
   deny /proc/{kcore,sysrq-trigger} rwlkx,
   deny /proc/{acpi,bus,fs,irq,scsi}/** wl,

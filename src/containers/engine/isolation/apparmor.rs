@@ -8,6 +8,7 @@ use orc_base::error::excerpt;
 use orc_base::{Context, Error, Result};
 use orc_host::container::ContainerSpec;
 use orc_host::container::isolation::UNCONFINED;
+use rustix::thread::CapabilitySet;
 
 use crate::system::host_file::read;
 
@@ -73,6 +74,36 @@ fn check_host(name: &str) -> Result<()> {
     )))
 }
 
+/// Whether a process can signal another under the default profile, or `None` if containers do not get that.
+pub(crate) fn check_signals() -> Option<Result<String>> {
+    // The capabilities and the profile of the next `execve` belong to a thread, and its children inherit them.
+    let signal_as_in_container = || -> Result<String> {
+        let profile = ensure_loaded(DEFAULT_PROFILE)?;
+        let mut sets = rustix::thread::capabilities(None)?;
+        sets.effective -= CapabilitySet::MAC_OVERRIDE;
+        rustix::thread::set_capabilities(None, sets)?;
+        std::fs::write(
+            "/proc/thread-self/attr/apparmor/exec",
+            format!("exec {profile}"),
+        )?;
+        let script = "read -r label </proc/self/attr/current; echo $label; (kill -0 $$)";
+        let output = Command::new("/bin/sh").args(["-c", script]).output()?;
+        let label = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        if output.status.success() {
+            return Ok(label);
+        }
+        Err(Error::denied(format!(
+            "processes with the label `{label}` cannot signal each other, so programs such as PostgreSQL do not start: run `orc daemon restart` to load the profile again"
+        )))
+    };
+    uses_default_profile().then(|| {
+        let checked = std::thread::Builder::new()
+            .spawn(signal_as_in_container)?
+            .join();
+        checked.map_err(|_| Error::internal("the check panicked"))?
+    })
+}
+
 /// Ensures that the profile can be applied. Reloads the default one, which `aa-teardown` or a reboot unloads.
 pub(super) fn ensure_loaded(name: &str) -> Result<String> {
     check_host(name)?;
@@ -82,7 +113,8 @@ pub(super) fn ensure_loaded(name: &str) -> Result<String> {
             .lines()
             .any(|line| line.split(' ').next() == Some(DEFAULT_PROFILE))
     };
-    if name == DEFAULT_PROFILE && !is_loaded() {
+    // The first call replaces the profile of an earlier release.
+    if name == DEFAULT_PROFILE && !(uses_default_profile() && is_loaded()) {
         load()?;
     }
     Ok(name.into())

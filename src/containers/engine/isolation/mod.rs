@@ -4,7 +4,7 @@
 //! They are chosen when the container is created, so neither an upgrade nor a new daemon setting changes an
 //! existing container.
 
-mod apparmor;
+pub(crate) mod apparmor;
 pub(crate) mod netstack;
 mod selinux;
 mod systemd;

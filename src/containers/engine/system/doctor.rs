@@ -36,6 +36,8 @@ pub(crate) async fn diagnose(core: &Core) -> Result<Vec<Check>> {
     let (data_root, now) = (core.store.dirs().data().to_owned(), core.now());
     let mut checks = blocking(move || Ok(check_host(&data_root, now))).await?;
     checks.extend((core.host_checks)());
+    let signals = blocking(|| Ok(crate::isolation::apparmor::check_signals())).await?;
+    checks.extend(signals.map(|result| Check::new("AppArmor", Status::Failed, result)));
     if orc_base::bridge_net::is_separate() {
         checks.push(Check::new(
             "resource limits",
