@@ -275,6 +275,7 @@ soak: needs-soak deps-test app-images ## Runs the long durability tests: failpoi
 	LONG=1 SEEDS=$(SEEDS) LABS=4 $(E2E) --include-ignored --nocapture random_sequences
 	SEEDS=10000 $(LINTED) $(CARGO) test --workspace --all-features --locked --test edits
 	SEEDS=500 $(LINTED) $(CARGO) test --workspace --all-features --locked --lib equal_those_of_an_empty_daemon
+	LONG=1 $(E2E) e2e::attach
 	SEEDS=30 $(E2E) edits_match_the_model
 	LONG=1 SEEDS=$(SEEDS) $(E2E) --include-ignored every_path_agrees
 	LONG=1 DEPLOYS=365 DAMAGE=all $(E2E) --include-ignored --nocapture a_year_needs_no_repair a_damaged_file_is_recovered_or_named
@@ -291,8 +292,8 @@ apps: needs-apps deps-test app-images ## Tests real applications through deploy,
 	images/build.sh django etcd mariadb monitoring patroni wordpress
 	APPS="$(APPS)" $(E2E) --ignored --nocapture real_applications
 
-# The releases 0.1.0, 0.2.0 and 0.3.0. Building them needs the repository's history.
-RELEASES = 82b3be8 d4f267e2 89b29c84
+# The releases 0.1.0 to 0.4.0. Building them needs the repository's history.
+RELEASES = 82b3be8 d4f267e2 89b29c84 6e7ee01d
 RELEASE_BINARIES = $(RELEASES:%=target/previous/%/target/debug/orc)
 commits_to_build = $(foreach binary,$(filter-out $(wildcard $(1)),$(1)),commit:$(word 3,$(subst /, ,$(binary))))
 
@@ -348,7 +349,7 @@ fuzz: needs-fuzz ## Fuzzes the parsers that docs/reference/fuzzing.md lists
 	done
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
-VM_STAGES ?= runtime engine systemd isolation drivers volumes wireguard package rpm lima provision app power
+VM_STAGES ?= runtime engine systemd isolation apparmor drivers volumes wireguard package rpm lima provision app power
 VM_SUITES ?= bookworm trixie
 VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils zstd
 

@@ -2,6 +2,7 @@
 
 mod addressing;
 mod archive;
+mod attach;
 mod attributes;
 mod autostart;
 mod backups;
@@ -53,6 +54,7 @@ mod registry_proxies;
 mod registry_serve;
 mod remote;
 mod routes;
+mod stalled_containers;
 mod storage;
 mod telemetry;
 mod unprivileged;

@@ -1,7 +1,9 @@
 //! Attaches the standard streams to a container or an exec, and returns its exit code.
 
+use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::future::maybe_done;
 use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, WaitFor};
@@ -100,19 +102,31 @@ pub async fn attach(
     let id = container.id.as_str();
     let raw_mode = stdio::enter_raw_mode(&options)?;
     let signals = stdio::handle_signals(host, id, raw_mode.is_some(), request.sig_proxy);
-    let streams = host.attach_container(id, request.from).await?;
-    let resize = |size| host.resize_container(id, size);
-    let result = stdio::relay(streams, options, signals, resize).await;
+    let session = async {
+        let streams = host.attach_container(id, request.from).await?;
+        let resize = |size| host.resize_container(id, size);
+        stdio::relay(streams, options, signals, resize).await
+    };
+    // By the end of the output, a container that removes itself may be gone, together with its exit code.
+    let mut removed = pin!(maybe_done(host.wait_container(id, WaitFor::Removed)));
+    let mut session = pin!(session);
+    let result = tokio::select! {
+        biased;
+        () = &mut removed, if container.spec.auto_remove => session.await,
+        result = &mut session => result,
+    };
     drop(raw_mode);
     if result? == SessionEnd::Detached {
         return Ok(None);
     }
-    match host.wait_container(id, WaitFor::NotRunning).await {
-        Ok(exit) => Ok(Some(exit_code(exit.code))),
-        // The container was auto-removed, so its exit code is lost.
-        Err(error) if error.kind() == Kind::NotFound => Ok(Some(OK)),
-        Err(error) => Err(error.into()),
+    if container.spec.auto_remove {
+        removed.as_mut().await;
     }
+    let exit = match removed.take_output() {
+        Some(exit) => exit?,
+        None => host.wait_container(id, WaitFor::NotRunning).await?,
+    };
+    Ok(Some(exit_code(exit.code)))
 }
 
 /// Runs `spec` in a container and returns its exit code.

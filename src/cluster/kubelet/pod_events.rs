@@ -47,7 +47,7 @@ pub(crate) fn on_probe(
         ProbeResult::Success => return,
         ProbeResult::Warning(output) => ("ProbeWarning", "warning", output),
         ProbeResult::Failure(output) => ("Unhealthy", "failed", output),
-        ProbeResult::Unknown(error) => {
+        ProbeResult::Unknown(error) | ProbeResult::Skipped(error) => {
             ("Unhealthy", "errored and resulted in unknown state", error)
         }
     };

@@ -320,7 +320,7 @@ impl Worker {
         let Some(probes) = self.state.transient.probes.get_mut(id) else {
             return;
         };
-        if let ProbeResult::Unknown(_) = result {
+        if let ProbeResult::Unknown(_) | ProbeResult::Skipped(_) = result {
             probes.skip(kind, &container.spec, now);
         } else {
             let success = !matches!(result, ProbeResult::Failure(_));

@@ -31,7 +31,8 @@ async fn report(objects: &dyn Objects, node: &str, clock: &dyn Clock) -> Result<
             let target = Target::new(&NODE, "", node);
             let node = objects.get(&target, "").await?;
             failing.retain(|duty| duty.error.is_none() || started.elapsed() >= RECOVERY_TIME);
-            let names = Vec::from_iter(failing.iter().map(|duty| duty.name));
+            let mut names = Vec::from_iter(failing.iter().map(|duty| duty.name));
+            names.dedup();
             if let Some(condition) =
                 changed_condition(node.list(&["status", "conditions"]), &names, clock.now())
             {

@@ -38,6 +38,8 @@ const MAX_LATE_FAILURES: u32 = 10;
 const STABLE_AFTER: Duration = Duration::from_secs(180);
 /// How soon the caller of [`Duty::call`] repeats a call that panicked, at the latest.
 const CALL_RETRY: Duration = Duration::from_secs(30);
+/// A timer of a process that is merely busy fires sooner.
+const MAX_TIMER_DELAY: Duration = Duration::from_secs(1);
 
 static RUNNING: Gauge = Gauge::new(
     "orc_duties",
@@ -53,22 +55,65 @@ pub static METRICS: &[&dyn Collector] = &[&RUNNING, &FAILURES];
 #[derive(Debug, Clone)]
 pub struct Failing {
     pub name: &'static str,
+    /// The object of a [`Problem`], such as a container's name. Otherwise it is empty.
+    pub subject: String,
     /// The last error, or `None` for a panic, whose message could quote any data.
     pub error: Option<Error>,
     /// Without another failure by then, the duty has recovered.
-    until: Instant,
+    until: Option<Instant>,
 }
 
-/// The duties of this process that keep failing, once for each name and sorted by it.
+/// The duties of this process that keep failing, once for each name and subject, and sorted by them.
 pub fn failing() -> Vec<Failing> {
     let mut all = Vec::from_iter(registry().values().cloned());
-    all.retain(|duty| duty.until > Instant::now());
-    all.dedup_by_key(|duty| duty.name);
+    all.retain(|duty| duty.until.is_none_or(|until| until > Instant::now()));
+    all.sort_by(|a, b| (a.name, &a.subject).cmp(&(b.name, &b.subject)));
+    all.dedup_by(|a, b| (a.name, &a.subject) == (b.name, &b.subject));
     all
 }
 
-/// By name and instance.
-type Registry = BTreeMap<(&'static str, u64), Failing>;
+/// A failure that is already known to last. It is listed as a failing duty at once, and until this is dropped.
+#[derive(Debug)]
+pub struct Problem(Key);
+
+impl Problem {
+    #[must_use]
+    pub fn raise(name: &'static str, subject: &str, error: Error) -> Self {
+        tracing::warn!(duty = name, "{error}");
+        FAILURES.with(&[("duty", name), ("cause", "error")]).inc();
+        let failing = Failing {
+            name,
+            subject: subject.to_owned(),
+            error: Some(error),
+            until: None,
+        };
+        let key = new_key(name);
+        registry().insert(key, failing);
+        Self(key)
+    }
+}
+
+impl Drop for Problem {
+    fn drop(&mut self) {
+        registry().remove(&self.0);
+    }
+}
+
+/// Whether this process has noticed a deadline much too late, as after it was stopped or swapped out. What it was
+/// waiting for may then have been in time.
+pub fn has_overslept(deadline: Instant) -> bool {
+    deadline.elapsed() > MAX_TIMER_DELAY
+}
+
+/// The name and the instance.
+type Key = (&'static str, u64);
+
+fn new_key(name: &'static str) -> Key {
+    static INSTANCES: AtomicU64 = AtomicU64::new(0);
+    (name, INSTANCES.fetch_add(1, Ordering::Relaxed))
+}
+
+type Registry = BTreeMap<Key, Failing>;
 
 fn registry() -> MutexGuard<'static, Registry> {
     static REGISTRY: Mutex<Registry> = Mutex::new(BTreeMap::new());
@@ -100,7 +145,7 @@ pub struct Duty {
 
 /// Failures without a success between them.
 struct Streak {
-    key: (&'static str, u64),
+    key: Key,
     since: Instant,
     retry_at: Instant,
     delay: Duration,
@@ -241,14 +286,13 @@ impl Duty {
     /// Records an error or a panic, and returns the backoff. If the cause persists, the next attempt is expected
     /// to fail after about `time_to_fail`.
     fn record(&mut self, error: Option<Error>, time_to_fail: Duration) -> Duration {
-        static INSTANCES: AtomicU64 = AtomicU64::new(0);
         let (name, now) = (self.name, Instant::now());
         let cause = if error.is_some() { "error" } else { "panic" };
         FAILURES.with(&[("duty", name), ("cause", cause)]).inc();
         self.streak
             .take_if(|streak| now > streak.retry_at + STABLE_AFTER);
         let streak = self.streak.get_or_insert_with(|| Streak {
-            key: (name, INSTANCES.fetch_add(1, Ordering::Relaxed)),
+            key: new_key(name),
             since: now,
             retry_at: now,
             delay: Duration::ZERO,
@@ -302,8 +346,9 @@ impl Duty {
         {
             let failing = Failing {
                 name,
+                subject: String::new(),
                 error: error.clone(),
-                until: streak.retry_at + time_to_fail * 2 + MAX_DELAY,
+                until: Some(streak.retry_at + time_to_fail * 2 + MAX_DELAY),
             };
             let is_new = registry().insert(streak.key, failing).is_none();
             if is_new && let Some(error) = error {
@@ -375,6 +420,20 @@ mod tests {
         assert!(is_failing("paced"));
         duty.report(Ok(()));
         assert!(!is_failing("paced"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn problems_are_reported_at_once_and_for_each_subject() {
+        let raise = |subject| Problem::raise("raised", subject, Error::timeout("stalled"));
+        let problems = ["web", "db", "web"].map(raise);
+        sleep(STABLE_AFTER).await;
+        let raised = failing().into_iter().filter(|duty| duty.name == "raised");
+        assert_eq!(
+            Vec::from_iter(raised.map(|duty| duty.subject)),
+            ["db", "web"]
+        );
+        drop(problems);
+        assert!(!is_failing("raised"));
     }
 
     #[tokio::test(start_paused = true)]

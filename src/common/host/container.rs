@@ -33,6 +33,8 @@ use crate::stream::TerminalSize;
 pub const IMAGE_VIEW_LABEL: &str = "orc.dev/image-view";
 /// The label that makes the engine restart a container when it becomes unhealthy, with the value `restart`.
 pub const HEALTH_ON_FAILURE_LABEL: &str = "orc.dev/health-on-failure";
+/// The label of a container whose output is held, for a limited time, until a client attaches from its start.
+pub const AWAIT_ATTACH_LABEL: &str = "orc.dev/await-attach";
 /// The label of a container whose bind sources need to exist only when it starts.
 pub const LATE_BINDS_LABEL: &str = "orc.dev/late-binds";
 /// The label of a container or a replicated job that runs on a [`Schedule`](orc_base::schedule::Schedule).

@@ -63,6 +63,9 @@ pub struct LogOptions {
     pub until: Option<Time>,
     /// Only this output.
     pub only: Option<Output>,
+    /// Follow one run as [`attach_container`](crate::Containers::attach_container) does, so that no line is lost, with any
+    /// log driver. The only `tail` that counts is 0.
+    pub attach: Option<Begin>,
 }
 
 /// One line, with its line feed unless the program ended without one. Lines over 16 KiB come in

@@ -240,6 +240,13 @@ fn log_uri(uri: RequestUri, options: &LogOptions) -> RequestUri {
         .flag("follow", options.follow)
         .flag("timestamps", true)
         .optional_param(
+            "orc-attach",
+            options.attach.map(|from| match from {
+                orc_host::stream::Begin::Now => "now",
+                orc_host::stream::Begin::Start => "start",
+            }),
+        )
+        .optional_param(
             "tail",
             options.tail.map(|lines| lines.to_string()).as_deref(),
         )

@@ -23,6 +23,10 @@ const RAW_CHUNK: usize = 64 * 1024;
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const FAILURE: u8 = 3;
+/// The last frame of a complete stream, for a client that asks with the parameter [`CHECKED`].
+pub(crate) const END: [u8; HEADER_LEN] = [4, 0, 0, 0, 0, 0, 0, 0];
+/// The parameter that asks for frames even from a terminal, and for [`END`], and the header that confirms it.
+pub(crate) const CHECKED: &str = "orc-checked";
 
 /// Encodes `bytes` in as many frames as needed.
 pub(crate) fn frames(output: Output, bytes: &[u8]) -> Bytes {
@@ -157,6 +161,34 @@ impl Decoder for FrameDecoder {
     }
 }
 
+/// Decodes a multiplexed stream that must end with [`END`], so that a broken connection is not taken for its end.
+#[derive(Debug, Default)]
+pub(crate) struct CheckedDecoder {
+    is_complete: bool,
+}
+
+impl Decoder for CheckedDecoder {
+    type Item = Chunk;
+    type Error = Error;
+
+    fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Chunk>> {
+        if buffer.starts_with(&END) {
+            buffer.advance(END.len());
+            self.is_complete = true;
+        }
+        FrameDecoder.decode(buffer)
+    }
+
+    fn decode_eof(&mut self, buffer: &mut BytesMut) -> Result<Option<Chunk>> {
+        match self.decode(buffer)? {
+            None if !self.is_complete => Err(Error::unavailable(
+                "the output is incomplete: lost the connection to the daemon",
+            )),
+            chunk => Ok(chunk),
+        }
+    }
+}
+
 /// Decodes a terminal's unframed output into chunks.
 #[derive(Debug, Default)]
 pub(crate) struct RawDecoder;
@@ -198,6 +230,23 @@ mod tests {
     use orc_base::Time;
 
     use super::*;
+
+    #[test]
+    fn a_checked_stream_fails_wherever_it_is_cut() {
+        let whole = [
+            &frames(Output::Stdout, b"out")[..],
+            &frames(Output::Stderr, b"err"),
+            &END,
+        ]
+        .concat();
+        for length in 0..=whole.len() {
+            let (mut decoder, mut buffer) = (CheckedDecoder::default(), whole[..length].into());
+            let chunks = std::iter::from_fn(|| decoder.decode_eof(&mut buffer).transpose());
+            let chunks: Result<Vec<_>> = chunks.map(|chunk| Ok(chunk?.bytes)).collect();
+            let expected = (length == whole.len()).then(|| b"outerr".to_vec());
+            assert_eq!(chunks.ok().map(|chunks| chunks.concat()), expected);
+        }
+    }
 
     fn decode(
         mut decoder: impl Decoder<Item = Chunk, Error = Error>,

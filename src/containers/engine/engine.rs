@@ -266,6 +266,7 @@ impl Engine {
         recover(&core).await?;
         overlays::publish(&core).await?;
         cluster::restore(&core).await;
+        core.spawn("launcher", watch_launcher(core.clone()));
         core.spawn("layer conversion", conversion::run(core.clone()));
         core.spawn(
             "engine loop",
@@ -442,6 +443,12 @@ impl Drop for Engine {
     fn drop(&mut self) {
         self.core.close();
     }
+}
+
+/// Replaces a launcher that has stalled before a container has to wait for that.
+async fn watch_launcher(core: Arc<Core>) {
+    let duty = Duty::new("launcher", Duration::from_secs(10));
+    duty.repeat(|| core.runtime.check_launcher()).await;
 }
 
 /// Executes each deferred action in its own task, so that a slow one does not delay the others.

@@ -255,7 +255,7 @@ impl orc_host::Containers for Engine {
 
     async fn attach_container(&self, name: &str, from: Begin) -> Result<Attached> {
         let handle = self.core.find(name)?;
-        attach::attach(&self.core, &handle, from)
+        attach::attach(&self.core, &handle, from).await
     }
 
     async fn resize_container(&self, name: &str, size: TerminalSize) -> Result<()> {

@@ -25,7 +25,7 @@ pub fn fuzz(bytes: &[u8]) {
                 let error = Error::from(wire_error);
                 assert_eq!(Error::from(WireError::from(&error)).kind(), error.kind());
             }
-            Ok(Report::Exited(_)) | Err(_) => {}
+            Ok(Report::Accepted | Report::Exited(_)) | Err(_) => {}
         }
     }
 }

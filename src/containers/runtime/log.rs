@@ -3,7 +3,7 @@
 //! The shim is the only writer. Any number of readers can follow a log by watching its directory.
 
 mod file;
-mod format;
+pub(crate) mod format;
 mod json;
 mod lines;
 mod reader;
@@ -100,22 +100,39 @@ mod tests {
         assert_eq!(read(&mut LogReader::from_end(&spec.path).unwrap()), "");
     }
 
-    #[test]
-    fn lagging_reader_resumes_at_oldest_retained_file() {
+    /// Each line fills a file. The result has `!` where the reader reports a gap.
+    fn read_after_rotations(max_files: u32, rotations: i64) -> String {
         let dir = tempfile::tempdir().unwrap();
-        let spec = spec(&dir, 60);
-        let mut writer = LogWriter::open(&spec).unwrap();
-        write(&mut writer, "first\n");
+        let spec = LogSpec {
+            max_files,
+            ..spec(&dir, 20)
+        };
+        let write_line = |index| {
+            // A new writer each time, as after a restart.
+            let (mut writer, line) = (LogWriter::open(&spec).unwrap(), format!("{index} "));
+            let time = Time::from_nanos(index);
+            writer.write(Stream::Stdout, time, line.as_bytes()).unwrap();
+        };
+        write_line(0);
         let mut reader = LogReader::from_start(&spec.path);
-        assert_eq!(read(&mut reader), "first\n");
-        for index in 0..50 {
-            write(&mut writer, &format!("{index}\n"));
-        }
-        let rest = read(&mut reader);
-        let retained = read(&mut LogReader::from_start(&spec.path));
-        // The rest of the file that the reader had open, then the retained files.
-        assert_eq!(rest, format!("0\n{retained}"));
-        assert!(retained.ends_with("48\n49\n"), "{retained}");
+        assert_eq!(read(&mut reader), "0 ");
+        (1..=rotations).for_each(write_line);
+        let text = |record: orc_base::Result<Record>| match record {
+            Ok(record) => String::from_utf8(record.bytes).unwrap(),
+            Err(error) if error.kind() == orc_base::Kind::Expired => "! ".to_owned(),
+            Err(error) => panic!("{error}"),
+        };
+        reader.map(text).collect()
+    }
+
+    #[test]
+    fn lagging_reader_reports_a_gap_only_if_it_has_missed_a_file() {
+        assert_eq!(read_after_rotations(1, 1), "1 ");
+        assert_eq!(read_after_rotations(1, 2), "! 2 ");
+        assert_eq!(read_after_rotations(3, 2), "1 2 ");
+        assert_eq!(read_after_rotations(3, 3), "1 2 3 ");
+        assert_eq!(read_after_rotations(3, 4), "! 2 3 4 ");
+        assert_eq!(read_after_rotations(3, 50), "! 48 49 50 ");
     }
 
     #[test]

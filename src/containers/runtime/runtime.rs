@@ -2,29 +2,27 @@
 //! restart.
 //!
 //! [`Runtime`] owns the launcher, a small process that forks a shim for each container; the daemon itself is
-//! large and never forks. A launcher that dies is restarted, and running containers do not depend on it.
+//! large and never forks. Running containers do not depend on the launcher.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use orc_base::{Context, Error, Kind, Result};
 
 use crate::cgroup::{Cgroup, Layout};
-use crate::launcher::{Launcher, spawn_detached};
+use crate::launcher::{Launchers, spawn_detached};
 use crate::process::gate::Gate;
-use crate::shim::control::{ShimConnection, shim_exited};
+use crate::shim::control::{ShimConnection, Started};
 use crate::shim::exec_handle::Exec;
 use crate::shim::handle::ShimHandle;
 use crate::shim::state::StateDir;
-use crate::shim::wire::{self, Report, StartRequestRef, StdioFds};
+use crate::shim::wire::{self, Report, StartRequestRef};
 use crate::spec::{ContainerSpec, ExecSpec, Exit};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bounds the wait for a dying launcher to become reapable.
-const LAUNCHER_EXIT_POLLS: u32 = 50;
-const LAUNCHER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The pause before connecting again to a shim whose backlog is full.
+const CONNECT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a shim may take to respond, or the processes of a lost shim to exit.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -44,7 +42,7 @@ pub struct Config {
 pub struct Runtime {
     config: Config,
     layout: Layout,
-    launcher: Mutex<Launcher>,
+    launchers: Launchers,
 }
 
 /// The state of a container that an earlier daemon started.
@@ -59,14 +57,6 @@ pub enum Adopted {
     Lost,
 }
 
-struct Started {
-    control: ShimConnection,
-    pid: i32,
-    user: Option<orc_host::container::UserIds>,
-    stdio: StdioFds,
-    fds: Vec<OwnedFd>,
-}
-
 impl Runtime {
     /// Starts the launcher process.
     pub fn launch(config: Config) -> Result<Self> {
@@ -74,10 +64,7 @@ impl Runtime {
         Cgroup::new(&layout, &format!("{}/name", config.cgroup_parent))
             .context(|| format!("use `{}` as the cgroup parent", config.cgroup_parent))?;
         Ok(Self {
-            launcher: Mutex::new(Launcher::spawn(
-                &config.cgroup_parent,
-                config.exe.as_deref(),
-            )?),
+            launchers: Launchers::new(&config.cgroup_parent, config.exe.as_deref())?,
             config,
             layout,
         })
@@ -85,7 +72,7 @@ impl Runtime {
 
     /// Runs new and adopted shims in this cgroup instead of the daemon's.
     pub fn set_shim_cgroup(&self, cgroup: &str) -> Result<()> {
-        self.launcher().move_to(self.cgroup(cgroup)?)
+        self.launchers.move_to(self.cgroup(cgroup)?)
     }
 
     /// Returns a function that starts the orc binary with `argument` and the given stdio. The process runs in
@@ -94,7 +81,7 @@ impl Runtime {
         &self,
         argument: &'static str,
     ) -> impl Fn([OwnedFd; 3]) -> Result<()> + Send + Sync + use<> {
-        let (exe, cgroup) = (self.config.exe.clone(), self.launcher().cgroup.clone());
+        let (exe, cgroup) = (self.config.exe.clone(), self.launchers.cgroup());
         move |stdio| spawn_detached(exe.as_deref(), cgroup.as_ref(), argument, stdio)
     }
 
@@ -106,14 +93,16 @@ impl Runtime {
     /// Starts a container and returns once its command has been executed. On error nothing is left behind.
     /// Dropping the future cancels the start.
     pub async fn start(&self, spec: &ContainerSpec) -> Result<ShimHandle> {
-        self.start_gated(spec, None).await
+        self.start_with(spec, None, Vec::new()).await
     }
 
-    /// Like [`Runtime::start`], but waits at `gate` before the command or any hook runs.
-    pub async fn start_gated(
+    /// Like [`Runtime::start`], but waits at `gate` before the command or any hook runs. `clients` are the shim's ends
+    /// of [attachments](crate::Attachment), which get all output.
+    pub async fn start_with(
         &self,
         spec: &ContainerSpec,
         gate: Option<Gate>,
+        clients: Vec<OwnedFd>,
     ) -> Result<ShimHandle> {
         crate::spec::validate::container(
             spec,
@@ -122,19 +111,19 @@ impl Runtime {
         )?;
         let gate = gate.as_ref().map(|gate| gate.0.as_fd());
         let started = self
-            .submit(StartRequestRef::Start(spec), gate.as_slice())
+            .submit(StartRequestRef::Start(spec), gate.as_slice(), clients)
             .await?;
-        ShimHandle::new(
-            started.control,
-            started.pid,
-            started.user,
-            started.stdio,
-            started.fds,
-            StateDir::new(&spec.state_dir),
-        )
+        ShimHandle::new(started, StateDir::new(&spec.state_dir))
     }
 
-    /// Starts an additional process in a running container.
+    /// Replaces the launcher if it has died or stalled.
+    pub async fn check_launcher(&self) -> Result<()> {
+        let answered = tokio::time::timeout(START_TIMEOUT, self.launchers.submit(&[], &[])).await;
+        answered.map_err(|_| launcher_timeout())?.map(drop)
+    }
+
+    /// Starts an additional process in a running container. `Unavailable` means that the daemon or its launcher
+    /// failed, and says nothing about the container.
     pub async fn exec(&self, target: &ShimHandle, spec: &ExecSpec) -> Result<Exec> {
         crate::spec::validate::exec(spec)?;
         let container = target.pidfd().as_fd();
@@ -142,6 +131,7 @@ impl Runtime {
             .submit(
                 StartRequestRef::Exec(spec, target.state_dir()),
                 &[container],
+                Vec::new(),
             )
             .await?;
         Exec::new(started.control, started.pid, started.stdio, started.fds)
@@ -161,7 +151,7 @@ impl Runtime {
     /// [`Runtime::adopt`] without a timeout.
     pub async fn adopt_when_ready(&self, state_dir: &Path) -> Result<Adopted> {
         let state = StateDir::new(state_dir);
-        let shim_cgroup = self.launcher().cgroup.clone();
+        let shim_cgroup = self.launchers.cgroup();
         if let Some(shim) = connect_to_shim(&state, shim_cgroup).await? {
             return Ok(Adopted::Running(shim));
         }
@@ -212,37 +202,22 @@ impl Runtime {
         }
     }
 
-    /// Submits a start request. If the launcher dies before forking, retries with its replacement. That is
-    /// safe: EOF on the control socket shows that no shim has the request.
+    /// Submits a start request, and waits for its shim's report. Only the daemon's own errors are `Unavailable`.
     async fn submit(
         &self,
         request: StartRequestRef<'_>,
         extra_fds: &[BorrowedFd<'_>],
+        clients: Vec<OwnedFd>,
     ) -> Result<Started> {
+        let unavailable = |error: Error| error.with_kind(Kind::Unavailable);
         let request = wire::encode_request(&request)?;
-        for _ in 0..2 {
-            if let Some(started) = self.try_submit(request.as_fd(), extra_fds).await? {
-                return Ok(started);
-            }
-            if !self.launcher_died().await {
-                break;
-            }
-        }
-        Err(shim_exited("start"))
-    }
-
-    /// Returns `None` if the control socket closes without a report.
-    async fn try_submit(
-        &self,
-        request: BorrowedFd<'_>,
-        extra_fds: &[BorrowedFd<'_>],
-    ) -> Result<Option<Started>> {
-        let (daemon_end, shim_end) = wire::socket_pair()?;
-        let mut fds = vec![request, shim_end.as_fd()];
-        fds.extend_from_slice(extra_fds);
-        self.launcher().submit(&fds, self.config.exe.as_deref())?;
-        drop(shim_end);
-        let control = ShimConnection::new(daemon_end)?;
+        let fds = [&[request.as_fd()], extra_fds].concat();
+        let control =
+            tokio::time::timeout(START_TIMEOUT, self.launchers.submit(&fds, &clients)).await;
+        let control = control
+            .map_err(|_| launcher_timeout())?
+            .map_err(unavailable)?;
+        drop(clients);
         let report = tokio::time::timeout(START_TIMEOUT, control.receive()).await;
         let report = report.map_err(|_| {
             Error::timeout(format!(
@@ -250,53 +225,58 @@ impl Runtime {
                 START_TIMEOUT.as_secs()
             ))
         })?;
-        let Some((report, fds)) = report? else {
-            return Ok(None);
-        };
+        let (report, fds) = report.map_err(unavailable)?.ok_or_else(|| {
+            Error::unavailable("start: the shim exited unexpectedly (it may have been killed)")
+        })?;
         match report {
             Report::Running {
                 pid,
                 stdio,
                 user,
+                attach,
                 warnings,
                 ..
             } => {
                 for warning in warnings {
                     tracing::warn!("{warning}");
                 }
-                Ok(Some(Started {
+                Ok(Started {
                     control,
                     pid,
                     user,
+                    can_attach: attach,
                     stdio,
                     fds,
-                }))
+                })
             }
-            Report::Failed(error) => Err(error.into()),
-            Report::Exited(_) => Err(Error::internal("unexpected message from the shim")),
+            Report::Failed(error) => Err(match Error::from(error) {
+                // The new process died, and broke its socket.
+                error if error.kind() == Kind::Unavailable => error.with_kind(Kind::Internal),
+                error => error,
+            }),
+            Report::Accepted | Report::Exited(_) => Err(unexpected_message()),
         }
     }
+}
 
-    /// Polls briefly, because a dying process closes its sockets before it can be reaped.
-    async fn launcher_died(&self) -> bool {
-        for _ in 0..LAUNCHER_EXIT_POLLS {
-            if self.launcher().has_exited() {
-                return true;
-            }
-            tokio::time::sleep(LAUNCHER_POLL_INTERVAL).await;
-        }
-        false
-    }
+fn launcher_timeout() -> Error {
+    let seconds = START_TIMEOUT.as_secs();
+    Error::unavailable(format!("the launcher did not respond within {seconds}s"))
+}
 
-    fn launcher(&self) -> MutexGuard<'_, Launcher> {
-        self.launcher.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn unexpected_message() -> Error {
+    Error::internal("unexpected message from the shim")
 }
 
 /// Connects to a container's shim. Returns `None` if the shim has exited.
 async fn connect_to_shim(state: &StateDir, cgroup: Option<Cgroup>) -> Result<Option<ShimHandle>> {
-    let Some(socket) = state.connect()? else {
-        return Ok(None);
+    let socket = loop {
+        match state.connect() {
+            Ok(Some(socket)) => break socket,
+            Ok(None) => return Ok(None),
+            Err(error) if error.kind() != Kind::Timeout => return Err(error),
+            Err(_) => tokio::time::sleep(CONNECT_RETRY_INTERVAL).await,
+        }
     };
     // An earlier daemon may have left the shim in a login session's cgroup, where it is killed when the
     // session stops.
@@ -313,15 +293,25 @@ async fn connect_to_shim(state: &StateDir, cgroup: Option<Cgroup>) -> Result<Opt
                 pid,
                 stdio,
                 user,
+                attach,
                 ..
             },
             fds,
         ))) => {
             crate::shim::wire::SHIM_FORMAT.check(version.unwrap_or(1))?;
-            ShimHandle::new(control, pid, user, stdio, fds, state.clone()).map(Some)
+            let started = Started {
+                control,
+                pid,
+                user,
+                can_attach: attach,
+                stdio,
+                fds,
+            };
+            ShimHandle::new(started, state.clone()).map(Some)
         }
         // The shim was about to exit and has saved the exit status.
         Ok(Some((Report::Exited(_), _)) | None) => Ok(None),
+        Ok(Some((Report::Accepted, _))) => Err(unexpected_message()),
         Ok(Some((Report::Failed(error), _))) => Err(error.into()),
         Err(error) if error.kind() == Kind::Unavailable => Ok(None),
         Err(error) => Err(error),

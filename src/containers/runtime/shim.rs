@@ -1,9 +1,9 @@
 //! The shim: one process per container, forked by the launcher, that outlives the daemon.
 //!
-//! It is the parent of the container's first process. It holds the container's stdin, writes its log,
-//! collects its exit status and cleans up after it, and serves any daemon that connects to its socket. It is
-//! single-threaded, has no async runtime, and allocates almost nothing while idle. The shim of an exec has no
-//! log or socket, and exits with its process.
+//! It is the parent of the container's first process. It holds the container's stdin, sends its output to the
+//! log and to attached clients, collects its exit status and cleans up after it, and serves any daemon that
+//! connects to its socket. It is single-threaded, has no async runtime, and allocates almost nothing while idle.
+//! The shim of an exec has no log or socket, and exits with its process.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -31,10 +31,13 @@ use crate::shim::wire::{Report, StartRequest, WireError};
 use crate::spec::{ContainerSpec, ExecSpec, HookStage, OciRuntime};
 use crate::sys::linux::{self, SingleThreaded};
 
+pub(crate) mod attachment;
+pub(crate) mod clients;
 pub(crate) mod control;
 pub(crate) mod exec_handle;
 pub(crate) mod handle;
 mod output;
+pub(crate) mod stall;
 pub(crate) mod state;
 mod supervisor;
 pub(crate) mod task;
@@ -47,6 +50,10 @@ pub(crate) fn run(single_threaded: &SingleThreaded, shared: &Shared, task: Task)
         control,
         extra,
     } = task;
+    // From here on, the daemon does not repeat the request.
+    if wire::send(&control, &Report::Accepted, &[]).is_err() {
+        linux::exit(1);
+    }
     let starter = Starter {
         single_threaded,
         shared,
@@ -141,7 +148,7 @@ impl Starter<'_> {
         })?;
         let log = spec.log.as_ref().map(LogWriter::open).transpose()?;
         // Fork the shipper before `join_pid`, so that it runs in the host's PID namespace.
-        let collector = spec.log.as_ref().and_then(|log| log.collector.as_ref());
+        let collector = spec.collector.as_ref();
         let shipper = collector.map(|collector| Shipper::start(self.single_threaded, collector));
         let shipper = shipper.transpose()?;
         let limits = spec.process.isolation.proc_limits.as_ref();
@@ -155,8 +162,7 @@ impl Starter<'_> {
         });
         let limits = limits.transpose()?;
         let hooks = HookRunner::for_spec(spec);
-        let (child_stdio, mut parent_stdio) =
-            stdio::open(spec.stdio.terminal, spec.stdio.stdin, log.is_some())?;
+        let (child_stdio, mut parent_stdio) = stdio::open(spec.stdio.terminal, spec.stdio.stdin)?;
         let listener = state.listen()?;
         let spawned = match &spec.runtime {
             Some(runtime) => {
@@ -283,8 +289,7 @@ impl Starter<'_> {
         container: BorrowedFd<'_>,
         sigchld: OwnedFd,
     ) -> Result<Supervisor> {
-        let (child_stdio, mut parent_stdio) =
-            stdio::open(spec.stdio.terminal, spec.stdio.stdin, true)?;
+        let (child_stdio, mut parent_stdio) = stdio::open(spec.stdio.terminal, spec.stdio.stdin)?;
         let spawned = match state.load_run()?.and_then(|run| run.runtime) {
             Some((runtime, id)) => self
                 .external_runtime(&runtime, &id, state, &child_stdio)

@@ -84,8 +84,10 @@ pub struct ContainerSpec {
     /// The size of `/dev/shm`. If 0, it is not mounted.
     pub shm_bytes: u64,
     pub stdio: Stdio,
-    /// Where the shim writes the container's output. `None` discards it.
+    /// Where the shim stores the container's output.
     pub log: Option<LogSpec>,
+    /// A collector that the output is shipped to.
+    pub collector: Option<Collector>,
     /// The directory for the shim's socket and the exit status. It must exist and be exclusive to this
     /// container.
     pub state_dir: PathBuf,
@@ -127,6 +129,7 @@ impl ContainerSpec {
             shm_bytes: SHM_BYTES,
             stdio: Stdio::default(),
             log: None,
+            collector: None,
             state_dir,
         }
     }
@@ -465,8 +468,6 @@ pub struct LogSpec {
     pub max_files: u32,
     /// An additional log in Docker's JSON lines format, with the same limits.
     pub json: Option<JsonLogSpec>,
-    /// A collector that the output is also shipped to.
-    pub collector: Option<Collector>,
 }
 
 /// A log in the format of Docker's `json-file` driver.
@@ -488,7 +489,6 @@ impl LogSpec {
             max_bytes: 10 << 20,
             max_files: 3,
             json: None,
-            collector: None,
         }
     }
 }

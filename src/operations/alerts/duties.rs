@@ -12,7 +12,14 @@ pub(crate) fn problems(is_disconnected: bool) -> Vec<Problem> {
             Some(error) => error.to_string(),
             None => "it panics, which is a bug in orc: see the daemon's log".to_owned(),
         };
-        Some(problem::new("duty", "", duty.name, "Failing", &reason))
+        let name = format!("{} {}", duty.name, duty.subject);
+        Some(problem::new(
+            "duty",
+            "",
+            name.trim_end(),
+            "Failing",
+            &reason,
+        ))
     });
     problems.collect()
 }

@@ -40,6 +40,7 @@ impl LogFlags {
             since: time::parse_optional(self.since.as_deref(), now)?,
             until: time::parse_optional(self.until.as_deref(), now)?,
             only: None,
+            attach: None,
         })
     }
 
@@ -51,6 +52,7 @@ impl LogFlags {
             since,
             until,
             only: _,
+            attach: _,
         } = self.options(now)?;
         Ok(LogQuery {
             follow,

@@ -2,19 +2,20 @@
 //!
 //! One task per container reads its log into a shared bounded queue, and daemon events report starts and
 //! exits. The consumer drains the queue at its own rate, so a slow terminal applies backpressure to the
-//! readers and not to the daemon.
+//! readers. If they are attached, as in `up`, it reaches the containers too, and no line is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::try_join_all;
 use orc_base::{Error, Kind, Result, Time};
 use orc_compose::state::labels;
 use orc_host::Host;
 use orc_host::container::{Container, State};
 use orc_host::event::{Event, EventFilter, Subject};
-use orc_host::stream::{LogLine, LogOptions, Stream};
+use orc_host::stream::{Begin, LogLine, LogOptions, Stream};
 use orc_terminal::out;
 use orc_terminal::prefix::Prefixes;
 use tokio::sync::mpsc;
@@ -23,7 +24,7 @@ use tokio::task::JoinSet;
 use crate::containers::names;
 
 const QUEUE_CAPACITY: usize = 256;
-/// How long to wait for the last lines of stopped containers.
+/// How long to wait for the next of the last lines of stopped containers.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -62,8 +63,19 @@ pub struct LogFollower {
     receiver: mpsc::Receiver<LogMessage>,
     readers: JoinSet<()>,
     followed: BTreeMap<String, FollowedContainer>,
-    /// Write the containers' standard error to standard output, as `logs` does.
-    merges_streams: bool,
+    /// The output of the containers' next runs, by ID.
+    next_runs: BTreeMap<String, Stream<LogLine>>,
+    mode: Mode,
+    printed_lines: u64,
+}
+
+/// The command that follows the containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// Reads their logs, and writes their standard error to standard output.
+    Logs,
+    /// Attaches to them.
+    Up,
 }
 
 #[derive(Debug)]
@@ -88,7 +100,7 @@ impl LogFollower {
         project: &str,
         prefixes: Prefixes,
         services: ServiceSelection,
-        merges_streams: bool,
+        mode: Mode,
     ) -> Result<Self> {
         let filter = EventFilter {
             subjects: vec![Subject::Container],
@@ -108,7 +120,9 @@ impl LogFollower {
             receiver,
             readers: JoinSet::new(),
             followed: BTreeMap::new(),
-            merges_streams,
+            next_runs: BTreeMap::new(),
+            mode,
+            printed_lines: 0,
         })
     }
 
@@ -157,6 +171,18 @@ impl LogFollower {
         followed.prints_logs.then(|| followed.name.clone())
     }
 
+    /// Attaches to containers before they start. Their output is printed once they have.
+    pub(crate) async fn attach_before_start(&mut self, ids: Vec<String>) -> Result<()> {
+        let options = LogOptions {
+            follow: true,
+            attach: Some(Begin::Now),
+            ..LogOptions::default()
+        };
+        let outputs = try_join_all(ids.iter().map(|id| self.host.logs(id, &options))).await?;
+        self.next_runs.extend(ids.into_iter().zip(outputs));
+        Ok(())
+    }
+
     /// Follows a container's log with `options`. Returns its name if its logs are printed.
     pub fn add(&mut self, container: &Container, options: LogOptions) -> Option<String> {
         let followed = self.entry(container)?;
@@ -170,8 +196,14 @@ impl LogFollower {
                     container.id.clone(),
                     self.sender.clone(),
                 );
-                self.readers
-                    .spawn(async move { read(&*host, id, options, sender).await });
+                let attached = self.next_runs.remove(&id);
+                self.readers.spawn(async move {
+                    let lines = match attached {
+                        Some(lines) => Ok(lines),
+                        None => host.logs(&id, &options).await,
+                    };
+                    read(lines, id, sender).await;
+                });
             }
         }
         shown.then_some(name)
@@ -188,7 +220,7 @@ impl LogFollower {
         if followed.is_active || is_earlier_run {
             return Ok(None);
         }
-        self.add(container, options_after(last_line_at));
+        self.add(container, options_after(last_line_at, self.mode));
         match shown || container.state.is_running() {
             true => Ok(None),
             // No log reader exists that would notice its exit.
@@ -208,6 +240,10 @@ impl LogFollower {
                     LogMessage::Ended(id) => return self.on_exit(&id).await,
                     LogMessage::Failed(id, error) => {
                         if error.kind() != Kind::NotFound {
+                            if self.mode == Mode::Up {
+                                let name = self.followed.get(&id).map_or(&id, |followed| &followed.name);
+                                return Err(error.within(format!("attach to {name}")));
+                            }
                             out::warning(&format!("cannot read the logs of {id}: {error}"));
                         }
                         return self.on_exit(&id).await;
@@ -232,23 +268,41 @@ impl LogFollower {
             .all(|followed| !followed.awaited || (!followed.is_active && !followed.will_restart))
     }
 
-    /// Prints the last lines of stopped containers, for at most `DRAIN_TIMEOUT`.
+    /// Prints the last lines of stopped containers, however slowly the terminal takes them. Those that keep running
+    /// are not waited for.
     pub async fn drain(&mut self) -> Result<()> {
-        let deadline = tokio::time::Instant::now() + DRAIN_TIMEOUT;
         while !self.is_finished() {
-            match tokio::time::timeout_at(deadline, self.next()).await {
+            let printed_lines = self.printed_lines;
+            match tokio::time::timeout(DRAIN_TIMEOUT, self.next()).await {
                 Ok(exited) => drop(exited?),
+                Err(_) if self.printed_lines > printed_lines && self.is_draining().await => {}
                 Err(_) => break,
             }
         }
         Ok(())
     }
 
+    /// Whether a container has exited whose output is still being printed.
+    async fn is_draining(&self) -> bool {
+        for (id, _) in self
+            .followed
+            .iter()
+            .filter(|(_, followed)| followed.is_active)
+        {
+            let container = self.host.inspect_container(id).await;
+            if container.is_ok_and(|container| !container.state.is_running()) {
+                return true;
+            }
+        }
+        false
+    }
+
     fn print_line(&mut self, id: &str, line: &LogLine) {
         if let Some(followed) = self.followed.get_mut(id) {
             followed.last_line_at = Some(line.time);
             let bytes = self.prefixes.line(&followed.name, line.time, &line.bytes);
-            if self.merges_streams {
+            self.printed_lines += 1;
+            if self.mode == Mode::Logs {
                 out::bytes(&bytes);
             } else {
                 out::stream(line.output, &bytes);
@@ -296,13 +350,19 @@ impl LogFollower {
         let last_line_at = followed.last_line_at;
         let Some(exit) = container.state.exit() else {
             // It restarted before it was inspected.
-            self.add(&container, options_after(last_line_at));
+            self.add(&container, options_after(last_line_at, self.mode));
             return Ok(None);
         };
         if followed.reported_exit == Some(exit.finished_at) {
             return Ok(None);
         }
         followed.reported_exit = Some(exit.finished_at);
+        if self.mode == Mode::Up && followed.will_restart && followed.prints_logs {
+            let options = options_after(last_line_at, self.mode);
+            let next_run = self.host.logs(id, &options).await;
+            self.next_runs
+                .extend(next_run.map(|lines| (id.to_owned(), lines)));
+        }
         if !followed.awaited {
             return Ok(None);
         }
@@ -318,17 +378,18 @@ impl LogFollower {
 }
 
 /// Selects the lines after the last printed one.
-fn options_after(last_line_at: Option<Time>) -> LogOptions {
+fn options_after(last_line_at: Option<Time>, mode: Mode) -> LogOptions {
     LogOptions {
         follow: true,
         since: last_line_at.map(|last_line_at| last_line_at.plus(Duration::from_nanos(1))),
+        attach: (mode == Mode::Up).then_some(Begin::Start),
         ..LogOptions::default()
     }
 }
 
-async fn read(host: &dyn Host, id: String, options: LogOptions, sender: mpsc::Sender<LogMessage>) {
+async fn read(lines: Result<Stream<LogLine>>, id: String, sender: mpsc::Sender<LogMessage>) {
     let result = async {
-        let mut lines = host.logs(&id, &options).await?;
+        let mut lines = lines?;
         while let Some(line) = lines.next().await {
             if sender
                 .send(LogMessage::Line(id.clone(), line?))

@@ -23,7 +23,7 @@ use orc_terminal::prefix::Prefixes;
 use orc_terminal::progress::Mode;
 use orc_terminal::{escape, out};
 
-use crate::attach::follow::{Exited, LogFollower, ServiceSelection};
+use crate::attach::follow::{self, Exited, LogFollower, ServiceSelection};
 use crate::attach::hook_output::HookOutput;
 use crate::attach::menu::{self, Key, Menu};
 use crate::containers::names;
@@ -236,7 +236,7 @@ impl<'a> Foreground<'a> {
             &self.context.project.name,
             prefixes,
             services,
-            false,
+            follow::Mode::Up,
         )
         .await
     }
@@ -253,18 +253,22 @@ impl<'a> Foreground<'a> {
             follow: true,
             tail: since.is_none().then_some(0),
             since,
+            attach: Some(orc_host::stream::Begin::Start),
             ..LogOptions::default()
         };
-        let mut attached = Vec::new();
+        let (mut attached, mut stopped) = (Vec::new(), Vec::new());
         for container in self.containers().await? {
             attached.extend(match container.state.is_running() {
                 true => follower.add(&container, from_now.clone()),
                 false if to_start.contains(container.name.as_str()) => {
-                    follower.reserve_prefix(&container)
+                    let name = follower.reserve_prefix(&container);
+                    stopped.extend(name.is_some().then_some(container.id));
+                    name
                 }
                 false => None,
             });
         }
+        follower.attach_before_start(stopped).await?;
         if !attached.is_empty() {
             out::line(&format!(
                 "Attaching to {}",

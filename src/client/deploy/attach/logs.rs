@@ -10,7 +10,7 @@ use orc_host::stream::{LogLine, LogOptions, Stream};
 use orc_terminal::out;
 use orc_terminal::prefix::Prefixes;
 
-use crate::attach::follow::{LogFollower, ServiceSelection};
+use crate::attach::follow::{LogFollower, Mode, ServiceSelection};
 use crate::containers;
 use crate::containers::names;
 use crate::deploy::execute::ProjectContext;
@@ -62,7 +62,7 @@ pub async fn show(
         followed: (!services.is_empty()).then(|| services.iter().cloned().collect()),
         ..ServiceSelection::default()
     };
-    let mut follower = LogFollower::new(host, project, prefixes, services, true).await?;
+    let mut follower = LogFollower::new(host, project, prefixes, services, Mode::Logs).await?;
     // Register all names first, so that all prefixes get the same padding.
     for container in &containers {
         follower.reserve_prefix(container);

@@ -10,6 +10,7 @@ use orc_compose::plan::{Recreate, Up};
 use orc_compose::stack::job::Job;
 use orc_compose::stack::release::plan_job;
 use orc_compose::state::watcher::Watcher;
+use orc_host::container::AWAIT_ATTACH_LABEL;
 use orc_host::stream::Begin;
 use orc_host::swarm::TaskState;
 use orc_terminal::out;
@@ -36,6 +37,10 @@ pub(crate) async fn run(
         );
     }
     options.interactive &= !detach;
+    if !detach {
+        // The node starts the task before this client can attach.
+        options.labels.push(format!("{AWAIT_ATTACH_LABEL}=true"));
+    }
     let job = Job {
         service: service.to_owned(),
         slug: slug(),

@@ -3,6 +3,7 @@
 //! All connections go through the engine, because the cluster layer opens none itself. Output is bounded.
 
 use std::net::IpAddr;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -10,11 +11,14 @@ use k8s_openapi::api::core::v1::{
     Container, HTTPGetAction, LifecycleHandler, Probe, TCPSocketAction,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use orc_base::duty::has_overslept;
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::Host;
 use orc_host::container::WaitFor;
 use orc_host::container::sandbox::{Connection, Destination};
 use orc_host::exec::ExecSpec;
+use orc_host::stream::{Chunk, Stream};
+use tokio::time::{Instant, timeout_at};
 
 use crate::probe::http::{self, Client};
 
@@ -86,53 +90,90 @@ pub(crate) enum ProbeResult {
     Failure(String),
     /// The probe could not be run, which says nothing about the container.
     Unknown(String),
+    /// The same, because of the node's own trouble.
+    Skipped(String),
 }
 
-/// Runs the handler of a probe. An exec process is killed after `timeout`.
+/// Runs the handler of a probe. An exec process is killed `timeout` after it has started.
 pub(crate) async fn run_probe(
     target: HandlerTarget<'_>,
     handler: Handler<'_>,
     timeout: Duration,
 ) -> ProbeResult {
-    let run = async {
-        let (outcome, port);
-        match handler {
-            Handler::Exec(command) => {
-                outcome = exec(target, &exec_spec(command, Some(timeout))).await?;
-            }
-            Handler::TcpSocket(socket) => {
-                port = resolve_port(target.container, &socket.port)?;
-                outcome = connect(target, socket.host.as_deref(), port)
-                    .await
-                    .map(drop);
-            }
-            Handler::Grpc(number, service) => {
-                port = resolve_port(target.container, &IntOrString::Int(number))?;
-                outcome = match connect(target, None, port).await {
-                    Ok(connection) => orc_grpc::health::check(connection, service).await,
-                    Err(error) => Err(error),
-                };
-            }
-            Handler::HttpGet(get) => {
-                port = resolve_port(target.container, &get.port)?;
-                let client = Client::new(get, target.address, port, "probe");
-                let dial = |port| connect(target, get.host.as_deref(), port);
-                match client.get(dial).await {
-                    Ok(response) => return Ok(judge(&response)),
-                    Err(error) => outcome = Err(error),
-                }
-            }
-            Handler::Sleep(_) => return Err(Error::invalid("a probe cannot sleep")),
+    let result = if let Handler::Exec(command) = handler {
+        let spec = exec_spec(command, Some(timeout));
+        let run = async {
+            let process = Process::start(target, &spec).await?;
+            let outcome = async { Ok(verdict(process.finish(target, &spec).await?)) };
+            within(timeout, outcome).await
+        };
+        run.await
+    } else {
+        within(timeout, network_probe(target, handler)).await
+    };
+    result.unwrap_or_else(|error| match error.kind() {
+        Kind::Unavailable => ProbeResult::Skipped(error.to_string()),
+        _ => ProbeResult::Unknown(error.to_string()),
+    })
+}
+
+/// A probe that takes longer than `timeout` has failed, unless it was the daemon that stalled.
+async fn within(
+    timeout: Duration,
+    probe: impl Future<Output = Result<ProbeResult>>,
+) -> Result<ProbeResult> {
+    let deadline = Instant::now() + timeout;
+    match timeout_at(deadline, probe).await {
+        Ok(Ok(ProbeResult::Failure(_))) | Err(_) if has_overslept(deadline) => {
+            Err(Error::unavailable("the daemon was stalled"))
         }
-        Ok(match outcome {
-            Ok(()) => ProbeResult::Success,
-            Err(error) => ProbeResult::Failure(error.to_string()),
+        Ok(result) => result,
+        Err(_) => Ok(ProbeResult::Failure(format!(
+            "timed out after {}s",
+            timeout.as_secs()
+        ))),
+    }
+}
+
+async fn network_probe(target: HandlerTarget<'_>, handler: Handler<'_>) -> Result<ProbeResult> {
+    let own_error = &OnceLock::new();
+    let dial = |host, port| async move {
+        connect(target, host, port).await.inspect_err(|error| {
+            // Such as a lack of descriptors. The pod's answers are refusals and timeouts.
+            if matches!(error.kind(), Kind::Internal | Kind::Exhausted) {
+                own_error.get_or_init(|| error.clone().with_kind(Kind::Unavailable));
+            }
         })
     };
-    match tokio::time::timeout(timeout, run).await {
-        Ok(Ok(result)) => result,
-        Ok(Err(error)) => ProbeResult::Unknown(error.to_string()),
-        Err(_) => ProbeResult::Failure(format!("timed out after {}s", timeout.as_secs())),
+    let result = match handler {
+        Handler::TcpSocket(socket) => {
+            let port = resolve_port(target.container, &socket.port)?;
+            verdict(dial(socket.host.as_deref(), port).await.map(drop))
+        }
+        Handler::Grpc(number, service) => {
+            let port = resolve_port(target.container, &IntOrString::Int(number))?;
+            verdict(match dial(None, port).await {
+                Ok(connection) => orc_grpc::health::check(connection, service).await,
+                Err(error) => Err(error),
+            })
+        }
+        Handler::HttpGet(get) => {
+            let port = resolve_port(target.container, &get.port)?;
+            let client = Client::new(get, target.address, port, "probe");
+            match client.get(|port| dial(get.host.as_deref(), port)).await {
+                Ok(response) => judge(&response),
+                Err(error) => verdict(Err(error)),
+            }
+        }
+        Handler::Exec(_) | Handler::Sleep(_) => return Err(Error::invalid("a probe cannot sleep")),
+    };
+    own_error.get().cloned().map_or(Ok(result), Err)
+}
+
+fn verdict(outcome: Result<()>) -> ProbeResult {
+    match outcome {
+        Ok(()) => ProbeResult::Success,
+        Err(error) => ProbeResult::Failure(error.to_string()),
     }
 }
 
@@ -240,31 +281,44 @@ fn resolve_port(container: &Container, port: &IntOrString) -> Result<u16> {
 
 /// Runs a command in the container. A non-zero exit code is an error that carries the output.
 pub(crate) async fn run_exec(target: HandlerTarget<'_>, spec: &ExecSpec) -> Result<()> {
-    exec(target, spec).await?
+    let process = Process::start(target, spec).await?;
+    process.finish(target, spec).await?
 }
 
-/// The outer error is a failure to run the command, the inner one its exit code.
-async fn exec(target: HandlerTarget<'_>, spec: &ExecSpec) -> Result<Result<()>> {
-    let exec = target.host.create_exec(target.id, spec).await?;
-    let mut output = target.host.start_exec(&exec, false).await?.output;
-    let mut captured = Vec::new();
-    while let Some(chunk) = output.next().await {
-        let room = MAX_OUTPUT_BYTES.saturating_sub(captured.len());
-        let bytes = chunk?.bytes;
-        captured.extend_from_slice(&bytes[..bytes.len().min(room)]);
+/// A command that has started in the container.
+struct Process {
+    exec: String,
+    output: Stream<Chunk>,
+}
+
+impl Process {
+    async fn start(target: HandlerTarget<'_>, spec: &ExecSpec) -> Result<Self> {
+        let exec = target.host.create_exec(target.id, spec).await?;
+        let output = target.host.start_exec(&exec, false).await?.output;
+        Ok(Self { exec, output })
     }
-    Ok(match exit_code(target.host, &exec).await? {
-        0 => Ok(()),
-        code => {
-            let captured = String::from_utf8_lossy(&captured);
-            let command = spec.command.join(" ");
-            let captured = captured.trim();
-            Err(Error::internal(match captured {
-                "" => format!("`{command}` exited with code {code}"),
-                captured => captured.to_owned(),
-            }))
+
+    /// The outer error is a failure to follow the command, the inner one its exit code.
+    async fn finish(mut self, target: HandlerTarget<'_>, spec: &ExecSpec) -> Result<Result<()>> {
+        let mut captured = Vec::new();
+        while let Some(chunk) = self.output.next().await {
+            let room = MAX_OUTPUT_BYTES.saturating_sub(captured.len());
+            let bytes = chunk?.bytes;
+            captured.extend_from_slice(&bytes[..bytes.len().min(room)]);
         }
-    })
+        Ok(match exit_code(target.host, &self.exec).await? {
+            0 => Ok(()),
+            code => {
+                let captured = String::from_utf8_lossy(&captured);
+                let command = spec.command.join(" ");
+                let captured = captured.trim();
+                Err(Error::internal(match captured {
+                    "" => format!("`{command}` exited with code {code}"),
+                    captured => captured.to_owned(),
+                }))
+            }
+        })
+    }
 }
 
 /// Polls for the exit code of a process that has closed its output.

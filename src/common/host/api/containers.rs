@@ -70,7 +70,8 @@ pub trait Containers: Send + Sync {
     /// Attaches to the container's output, and to its input if it has `open_stdin`. Call this before
     /// [`crate::Containers::start_container`] to miss no output. The stream waits for a created container to
     /// start, and ends when the container stops. With `Begin::Start`, the stream of an exited container ends
-    /// after its existing output.
+    /// after its existing output. The container blocks while the stream is not read, and output that cannot be
+    /// delivered is an error.
     async fn attach_container(&self, name: &str, from: Begin) -> Result<Attached>;
 
     /// Resizes the container's terminal.

@@ -57,7 +57,7 @@ pub(crate) fn logs(host: &FakeHost, name: &str, options: &LogOptions) -> Result<
     };
     let mut past = host.lock().entry(&container.id)?.log.clone();
     let from = past.len();
-    past.retain(&is_selected);
+    past.retain(|line| is_selected(line) && options.attach != Some(Begin::Now));
     let skip = past
         .len()
         .saturating_sub(options.tail.unwrap_or(usize::MAX));

@@ -37,7 +37,7 @@ use crate::convert::{
     archive, container, create, disk, endpoint, event, exec, image, info, kind, network, registry,
     stats, time, update, volume,
 };
-use crate::stream::{FrameDecoder, parse_line};
+use crate::stream::{CHECKED, FrameDecoder, parse_line};
 use crate::wire;
 
 #[async_trait]
@@ -271,6 +271,7 @@ impl orc_host::Containers for Client {
             .flag("stdin", true)
             .flag("stdout", true)
             .flag("stderr", true)
+            .flag(CHECKED, true)
             .extended();
         attach::open(ApiRequest::post(uri), &self.connections).await
     }
@@ -389,8 +390,8 @@ impl orc_host::Execs for Client {
             detach,
             ..Default::default()
         };
-        let request = ApiRequest::post(RequestUri::with_name("/exec/{}/start", exec).extended())
-            .json(&body)?;
+        let uri = RequestUri::with_name("/exec/{}/start", exec).flag(CHECKED, true);
+        let request = ApiRequest::post(uri.extended()).json(&body)?;
         if !detach {
             return attach::open(request, &self.connections).await;
         }

@@ -31,11 +31,15 @@ pub(crate) fn to_wire(event: &Event) -> wire::Event {
         scope: event.origin.scope().into(),
         time: event.time.secs(),
         time_nano: event.time.nanos(),
+        orc_error: String::new(),
     }
 }
 
 /// The inverse of [`to_wire`].
 pub(crate) fn from_wire(event: wire::Event) -> Result<Event> {
+    if !event.orc_error.is_empty() {
+        return Err(orc_base::Error::unavailable(event.orc_error));
+    }
     Ok(Event {
         time: Time::from_nanos(event.time_nano),
         origin: if event.scope == "swarm" {

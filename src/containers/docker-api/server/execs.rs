@@ -33,7 +33,7 @@ pub(crate) async fn start(mut call: Call) -> Result<Reply> {
         return Ok(reply::empty(StatusCode::OK));
     }
     let stdio = if call.is_extended() {
-        output::exec_stdio(attached, None)
+        output::own_exec_stdio(attached, call.query.flag(crate::stream::CHECKED))
     } else {
         let spec = call
             .host
@@ -49,7 +49,7 @@ pub(crate) async fn start(mut call: Call) -> Result<Reply> {
             stdout: spec.is_none_or(|spec| spec.stdout),
             stderr: !body.tty,
         };
-        output::exec_stdio(attached, Some((outputs, !body.tty))).for_docker_client(keys)
+        output::exec_stdio(attached, outputs, !body.tty).for_docker_client(keys)
     };
     Ok(hijack::reply(call.upgrade, call.body, stdio))
 }

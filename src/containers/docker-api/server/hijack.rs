@@ -27,7 +27,7 @@ use tokio::net::UnixStream;
 
 use crate::body;
 use crate::server::reply::{self, Reply};
-use crate::stream::RAW;
+use crate::stream::{CHECKED, END, RAW};
 
 /// How long to keep reading from the client after the process has exited.
 pub(crate) const LINGER: Duration = Duration::from_secs(5);
@@ -60,6 +60,8 @@ pub(crate) struct Stdio {
     pub(crate) detach_keys: Option<DetachKeys>,
     /// Whether output waits until the client has read the response head.
     pub(crate) awaits_head: bool,
+    /// Whether the output is framed whatever its media type, and the client expects [`END`] after it.
+    pub(crate) is_checked: bool,
 }
 
 impl Stdio {
@@ -74,8 +76,12 @@ impl Stdio {
 }
 
 /// Builds the response and connects the client to `stdio`.
-pub(crate) fn reply(upgrade: Option<OnUpgrade>, body: Incoming, stdio: Stdio) -> Reply {
-    let (media_type, has_input) = (stdio.media_type, stdio.has_input);
+pub(crate) fn reply(upgrade: Option<OnUpgrade>, body: Incoming, mut stdio: Stdio) -> Reply {
+    let (media_type, has_input, is_checked) = (stdio.media_type, stdio.has_input, stdio.is_checked);
+    if is_checked {
+        let end = futures_util::stream::iter([Ok(Bytes::from_static(&END))]);
+        stdio.output = Box::pin(stdio.output.chain(end));
+    }
     let mut reply = match upgrade {
         Some(upgrade) => {
             tokio::spawn(async move {
@@ -87,10 +93,11 @@ pub(crate) fn reply(upgrade: Option<OnUpgrade>, body: Incoming, stdio: Stdio) ->
         }
         None => reply_without_upgrade(body, stdio),
     };
-    if has_input {
-        reply
-            .headers_mut()
-            .insert("orc-input", HeaderValue::from_static("true"));
+    for (name, is_set) in [("orc-input", has_input), (CHECKED, is_checked)] {
+        if is_set {
+            let value = HeaderValue::from_static("true");
+            reply.headers_mut().insert(name, value);
+        }
     }
     reply
 }
@@ -293,6 +300,7 @@ mod tests {
             has_input: false,
             detach_keys: None,
             awaits_head: false,
+            is_checked: false,
         }
     }
 

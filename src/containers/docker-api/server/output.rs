@@ -12,7 +12,7 @@ use crate::server::call::Call;
 use crate::server::hijack::{self, CloseStdin, Stdio};
 use crate::server::reply::{self, Reply};
 use crate::server::websocket;
-use crate::stream::{self, MULTIPLEXED, RAW};
+use crate::stream::{self, CHECKED, MULTIPLEXED, RAW};
 
 /// `GET /containers/{}/logs`
 pub(crate) async fn logs(call: Call) -> Result<Reply> {
@@ -48,6 +48,10 @@ pub(crate) fn log_options(call: &Call) -> Result<LogOptions> {
         since: time_parameter(call, "since")?,
         until: time_parameter(call, "until")?,
         only: OutputStreams::from_query(call)?.only(),
+        attach: call.query.get("orc-attach").map(|from| match from {
+            "start" => Begin::Start,
+            _ => Begin::Now,
+        }),
     })
 }
 
@@ -128,7 +132,8 @@ async fn attach_stdio(call: &Call, multiplexed: bool) -> Result<Stdio> {
             container.name
         )));
     }
-    let framed = multiplexed && !container.spec.tty;
+    let is_checked = multiplexed && call.query.flag(CHECKED);
+    let framed = is_checked || (multiplexed && !container.spec.tty);
     let outputs = OutputStreams {
         stdout: call.query.flag("stdout"),
         stderr: call.query.flag("stderr"),
@@ -151,6 +156,7 @@ async fn attach_stdio(call: &Call, multiplexed: bool) -> Result<Stdio> {
     };
     let stdio = Stdio {
         output: Box::pin(logs.chain(stdio.output)),
+        is_checked,
         ..stdio
     };
     Ok(if call.is_extended() {
@@ -197,6 +203,7 @@ fn stdio(attached: Attached, outputs: OutputStreams, with_input: bool, framed: b
         media_type: if attached.terminal { RAW } else { MULTIPLEXED },
         detach_keys: None,
         awaits_head: false,
+        is_checked: false,
         has_input: attached.input.is_some(),
         input: attached.input.filter(|_| with_input),
         close_stdin: CloseStdin::Never,
@@ -216,21 +223,33 @@ fn chunks(output: Stream<Chunk>, outputs: OutputStreams, framed: bool) -> Stream
     }))
 }
 
-/// The stdio of an exec. Without a terminal, stdin is closed when the client
-/// disconnects. A Docker client requests the streams, and whether they are framed.
-pub(super) fn exec_stdio(attached: Attached, requested: Option<(OutputStreams, bool)>) -> Stdio {
+/// The stdio of an exec for orc's own client.
+pub(super) fn own_exec_stdio(attached: Attached, is_checked: bool) -> Stdio {
     let all = OutputStreams {
         stdout: true,
         stderr: true,
     };
-    let close_stdin = match (attached.terminal, requested.is_none()) {
-        (false, _) => CloseStdin::OnEofOrDisconnect,
-        (true, true) => CloseStdin::OnEof,
-        (true, false) => CloseStdin::Never,
-    };
-    let (outputs, framed) = requested.unwrap_or((all, !attached.terminal));
+    let (terminal, framed) = (attached.terminal, is_checked || !attached.terminal);
     Stdio {
-        close_stdin,
+        close_stdin: if terminal {
+            CloseStdin::OnEof
+        } else {
+            CloseStdin::OnEofOrDisconnect
+        },
+        is_checked,
+        ..stdio(attached, all, true, framed)
+    }
+}
+
+/// The stdio of an exec for a Docker client, which requests the streams and whether they are framed. Without a
+/// terminal, stdin is closed when the client disconnects.
+pub(super) fn exec_stdio(attached: Attached, outputs: OutputStreams, framed: bool) -> Stdio {
+    Stdio {
+        close_stdin: if attached.terminal {
+            CloseStdin::Never
+        } else {
+            CloseStdin::OnEofOrDisconnect
+        },
         media_type: if framed { MULTIPLEXED } else { RAW },
         ..stdio(attached, outputs, true, framed)
     }

@@ -83,9 +83,17 @@ pub(crate) async fn events(call: Call) -> Result<Reply> {
         host_filter.origins = orc_host::event::Origin::ALL.into();
     }
     let events = call.host.events(host_filter).await?;
+    let is_from_orc = call.is_from_orc();
     let lines = events.filter_map(move |event| {
         std::future::ready(match event {
             Ok(event) if !post_filter.matches(&event) => None,
+            Err(error) if is_from_orc => {
+                let failure = crate::wire::event::Event {
+                    orc_error: error.to_string(),
+                    ..Default::default()
+                };
+                Some(reply::line(&failure, b"\n"))
+            }
             event => Some(event.and_then(|event| reply::line(&event::to_wire(&event), b"\n"))),
         })
     });

@@ -11,7 +11,8 @@ use tokio::io::AsyncWriteExt;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
 use crate::server::call::Call;
 use crate::server::hijack::{self, CloseStdin, Stdio};
@@ -64,8 +65,13 @@ async fn relay(upgrade: OnUpgrade, stdio: Stdio) {
     let (mut input, mut output, mut keys) = (stdio.input, stdio.output, stdio.detach_keys);
     let closes_input = stdio.close_stdin == CloseStdin::OnEofOrDisconnect;
     let send = async {
-        while let Some(Ok(bytes)) = output.next().await {
-            if sender.send(Message::Binary(bytes)).await.is_err() {
+        while let Some(bytes) = output.next().await {
+            let failure = CloseFrame {
+                code: CloseCode::Error,
+                reason: "the output is incomplete".into(),
+            };
+            let message = bytes.map_or(Message::Close(Some(failure)), Message::Binary);
+            if sender.send(message).await.is_err() {
                 return;
             }
         }
@@ -88,5 +94,10 @@ async fn relay(upgrade: OnUpgrade, stdio: Stdio) {
         () = send => {}
         () = receive => {}
     }
-    let _ = tokio::time::timeout(hijack::LINGER, sender.close()).await;
+    // The client answers the close frame, and may take a broken pipe for an error.
+    let closed = async {
+        let _ = sender.close().await;
+        while let Some(Ok(_)) = messages.next().await {}
+    };
+    let _ = tokio::time::timeout(hijack::LINGER, closed).await;
 }

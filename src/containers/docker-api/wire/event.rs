@@ -22,6 +22,9 @@ wire! {
         time: i64,
         #[serde(rename = "timeNano")]
         time_nano: i64,
+        /// Why the stream ends, in place of an event. Only orc's client gets it.
+        #[serde(skip_serializing_if = "is_zero")]
+        orc_error: String,
     }
 }
 

@@ -5,6 +5,7 @@
 //! `stubs` removes the mount points afterwards, so they do not appear in the layer.
 
 use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,9 +18,9 @@ use orc_host::container::{ContainerSpec, NetworkMode, Resources, Ulimit};
 use orc_host::image::ImageConfig;
 use orc_host::network::EndpointSpec;
 use orc_net::model::{AttachRequest, Sandbox};
-use orc_runtime::ShimHandle;
-use orc_runtime::log::{LogReader, Stream};
-use orc_runtime::spec::{LogSpec, Mount, Namespace, Namespaces, Propagation, Rootfs, Submounts};
+use orc_runtime::log::Stream;
+use orc_runtime::spec::{Mount, Namespace, Namespaces, Propagation, Rootfs, Submounts};
+use orc_runtime::{Attachment, ShimHandle};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::builder::priority;
@@ -34,13 +35,9 @@ use crate::container::actions::tear_down;
 use crate::core::Core;
 use crate::network::endpoints;
 use crate::state::records::{ContainerRecord, FORMAT};
-use crate::stdio::logs;
 
 /// The hostname is fixed so that builds are reproducible.
 const HOSTNAME: &str = "build";
-/// Size limit of the on-disk output buffer. Older output is lost if the reader is slower than the process.
-const LOG_BYTES: u64 = 8 << 20;
-const LOG_FILES: u32 = 3;
 const OUTPUT_BUFFER_CHUNKS: usize = 64;
 /// Mount points of the kernel file systems, present in every rootfs.
 const KERNEL_MOUNTS: [&str; 3] = ["/proc", "/sys", "/dev"];
@@ -280,51 +277,44 @@ impl StepContainer {
     async fn run_to_exit(&self, cancel: impl Future<Output = ()> + Send) -> Result<i32> {
         let mut cancel = std::pin::pin!(cancel);
         let directory = self.core.store.dirs().run_container(&self.record.id);
-        let log = directory.join("log");
         // Created before any resource that the next daemon may have to remove.
-        fs::create_dir_all(&log, 0o700)?;
-        let tail = self.core.log_watcher.watch(&log);
-        let log = log.join("log");
+        fs::create_dir_all(&directory, 0o700)?;
+        let (mut output, socket) = Attachment::new()?;
         let (shim, _agents) = tokio::select! {
             biased;
             () = &mut cancel => return Err(cancelled_error()),
-            started = self.start(&directory, &log) => started?,
+            started = self.start(&directory, socket) => started?,
         };
-        let mut reader = LogReader::from_start(&log);
-        let mut exited = None;
-        loop {
-            while let Some(record) = logs::read_record(&mut reader)? {
+        let finished = async {
+            while let Some(record) = output.next().await? {
                 let chunk = (record.stream == Stream::Stderr, record.bytes);
-                if self.chunks.send(chunk).await.is_err() {
-                    break;
-                }
+                // If the reader is gone, `cancel` fires as well.
+                let _ = self.chunks.send(chunk).await;
             }
-            // The shim writes all output before it reports the exit.
-            if let Some((code, oom_killed)) = exited {
-                if code != 0 && oom_killed {
-                    return Err(priority::out_of_memory(&self.record.spec, code));
-                }
-                return Ok(code);
+            Ok(shim.wait().await)
+        };
+        let exit = tokio::select! {
+            exit = finished => exit,
+            () = &mut cancel => Err(cancelled_error()),
+        };
+        match exit {
+            Ok(exit) if exit.code != 0 && exit.oom_killed => {
+                Err(priority::out_of_memory(&self.record.spec, exit.code))
             }
-            tokio::select! {
-                exit = shim.wait() => exited = Some((exit.code, exit.oom_killed)),
-                found = tail.wait_for_change(|| logs::read_record(&mut reader).transpose()) => {
-                    if let Some(record) = found.transpose()? {
-                        let chunk = (record.stream == Stream::Stderr, record.bytes);
-                        // If the reader is gone, `cancel` fires as well.
-                        let _ = self.chunks.send(chunk).await;
-                    }
-                }
-                () = &mut cancel => {
-                    let _ = shim.signal(orc_runtime::signal::KILL);
-                    shim.wait().await;
-                    return Err(cancelled_error());
-                }
+            Ok(exit) => Ok(exit.code),
+            Err(error) => {
+                let _ = shim.signal(orc_runtime::signal::KILL);
+                shim.wait().await;
+                Err(error)
             }
         }
     }
 
-    async fn start(&self, directory: &Path, log: &Path) -> Result<(ShimHandle, Vec<AgentSocket>)> {
+    async fn start(
+        &self,
+        directory: &Path,
+        output: OwnedFd,
+    ) -> Result<(ShimHandle, Vec<AgentSocket>)> {
         let (net, sandbox) = self.set_up_network().await?;
         let generated = directory.join("files");
         fs::create_dir_all(&generated, 0o700)?;
@@ -354,11 +344,8 @@ impl StepContainer {
             },
             cgroup: self.core.cgroup_of(&self.record.id),
             state_dir: directory.to_owned(),
-            log: LogSpec {
-                max_bytes: LOG_BYTES,
-                max_files: LOG_FILES,
-                ..LogSpec::at(log)
-            },
+            log: None,
+            collector: None,
             namespaces: Namespaces {
                 net,
                 ..Namespaces::default()
@@ -372,7 +359,11 @@ impl StepContainer {
         let spec = translate::container_spec(&self.record, inputs)?;
         let spec =
             crate::isolation::apply(&self.core, &Arc::new(self.record.clone()), spec).await?;
-        let shim = self.core.runtime.start(&spec).await?;
+        let shim = self
+            .core
+            .runtime
+            .start_with(&spec, None, vec![output])
+            .await?;
         priority::renice(&self.core, shim.pid());
         Ok((shim, agents))
     }

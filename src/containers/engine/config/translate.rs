@@ -33,7 +33,8 @@ pub(crate) struct StartInputs {
     pub cgroup: String,
     /// Holds the shim's socket and the exit status.
     pub state_dir: PathBuf,
-    pub log: LogSpec,
+    pub log: Option<LogSpec>,
+    pub collector: Option<orc_runtime::spec::Collector>,
     pub namespaces: Namespaces,
     /// The container's own hostname, or the host's.
     pub hostname: String,
@@ -77,7 +78,8 @@ pub(crate) fn container_spec(
             stdin: spec.open_stdin,
             size: spec.console_size.map(|size| (size.rows, size.columns)),
         },
-        log: Some(inputs.log),
+        log: inputs.log,
+        collector: inputs.collector,
         ..ContainerSpec::new(id, inputs.rootfs, process, inputs.cgroup, inputs.state_dir)
     };
     if spec.privileged {
@@ -324,7 +326,8 @@ mod tests {
             },
             cgroup: "/orc/x".into(),
             state_dir: "/run/x".into(),
-            log: LogSpec::at("/log"),
+            log: Some(LogSpec::at("/log")),
+            collector: None,
             namespaces: Namespaces::default(),
             hostname: "web".into(),
             mounts: Vec::new(),

@@ -18,11 +18,13 @@ use tokio::sync::watch;
 use crate::container::lifecycle::{self, Action, Event, Phase};
 use crate::state::records::{ContainerRecord, StateRecord};
 use crate::state::store::Store;
+use crate::stdio::early_clients::EarlyClients;
 
 pub(crate) struct ContainerHandle {
     id: Id,
     /// Serializes operations on the container.
     pub op_lock: Arc<tokio::sync::Mutex<()>>,
+    pub early_clients: EarlyClients,
     inner: Mutex<Inner>,
     /// Held while the state is written, so that an older one never replaces a newer one.
     save_lock: Mutex<()>,
@@ -64,6 +66,7 @@ pub(crate) struct Run {
 pub(crate) struct WaitState {
     /// The number of exits and failed starts since the daemon started.
     pub exit_count: u64,
+    pub starting: bool,
     pub running: bool,
     /// The container is not running and will not restart by itself.
     pub stopped: bool,
@@ -74,11 +77,24 @@ pub(crate) struct WaitState {
     pub exit: Option<Exit>,
 }
 
+impl WaitState {
+    /// Whether the run that followed `exit_count` exits is over, or will never begin.
+    pub(crate) fn has_exited_since(&self, exit_count: u64) -> bool {
+        self.removed || self.exit_count > exit_count
+    }
+
+    /// Whether the container runs, has run, or has failed to start.
+    pub(crate) fn has_started(&self) -> bool {
+        self.running || self.exit.is_some()
+    }
+}
+
 impl ContainerHandle {
     /// Creates the handle from the container's stored records.
     pub(crate) fn new(record: ContainerRecord, state: StateRecord) -> Self {
         let phase = &state.lifecycle.phase;
         let wait_state = WaitState {
+            starting: matches!(phase, Phase::Starting { .. }),
             running: phase.is_running(),
             stopped: phase.is_stopped(),
             torn_down: !phase.is_running() && !matches!(phase, Phase::Starting { .. }),
@@ -88,6 +104,7 @@ impl ContainerHandle {
         Self {
             id: record.id.clone(),
             op_lock: Arc::default(),
+            early_clients: EarlyClients::default(),
             inner: Mutex::new(Inner {
                 record: Arc::new(record),
                 state,
@@ -233,7 +250,8 @@ impl ContainerHandle {
             wait_state.exit_count += u64::from(is_exit);
             wait_state.running = phase.is_running();
             wait_state.stopped = phase.is_stopped();
-            if matches!(phase, Phase::Starting { .. }) {
+            wait_state.starting = matches!(phase, Phase::Starting { .. });
+            if wait_state.starting {
                 wait_state.torn_down = false;
             }
             if let Some(exit) = phase.exit() {
@@ -252,6 +270,7 @@ impl ContainerHandle {
     pub(crate) fn mark_removed(&self) {
         self.wait_state.send_modify(|wait_state| {
             wait_state.removed = true;
+            wait_state.starting = false;
             wait_state.running = false;
             wait_state.stopped = true;
             wait_state.torn_down = true;

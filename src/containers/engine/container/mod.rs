@@ -26,6 +26,7 @@ pub(crate) mod restart_marker;
 pub(crate) mod schedule;
 pub(crate) mod scheduled_run;
 pub(crate) mod shutdown;
+pub(crate) mod stalls;
 pub(crate) mod start;
 pub(crate) mod stats;
 pub(crate) mod stop;

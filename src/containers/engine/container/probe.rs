@@ -1,27 +1,27 @@
 //! Runs the probes of a container's health check, one at a time. It is idle between probes.
+//!
+//! A probe that the daemon could not run says nothing about the container, which then keeps its status.
 
 use std::convert::Infallible;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orc_base::duty::supervise;
+use orc_base::duty::{Problem, has_overslept, supervise};
 use orc_base::fs::Durability;
-use orc_base::{Result, Time};
+use orc_base::{Error, Kind, Result, Time};
 use orc_host::container::Probe;
 use orc_host::event::Origin;
 use orc_host::exec::ExecSpec;
 use tokio::io::AsyncReadExt;
 
-use crate::config::{cdi, translate};
 use crate::container::handle::{ContainerHandle, Run};
 use crate::container::health::{self, MAX_OUTPUT_BYTES, ProbeConfig};
 use crate::container::lifecycle::Phase;
 use crate::container::process_tree;
 use crate::core::{Core, DeferredAction};
 use crate::stdio::pipes::Reader;
-use crate::stdio::run_exec::exec_action;
-use crate::system::info::hostname;
+use crate::stdio::run_exec::{self, exec_action};
 
 /// How long to wait for a killed probe to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,13 +55,23 @@ async fn probe_repeatedly(
 ) -> Infallible {
     let mut health = container.state().health.unwrap_or_else(health::starting);
     container.set_health(Some(health.clone()));
+    let mut problem = None;
     loop {
         let delay = health::next_probe_delay(&health, started_at, core.now(), config);
         tokio::time::sleep(delay).await;
         if !matches!(container.phase(), Phase::Running { paused: false, .. }) {
             continue;
         }
-        let probe = run_once(core, container, run, config).await;
+        let probe = match run_once(core, container, run, config).await {
+            Ok(probe) => probe,
+            Err(error) => {
+                let error =
+                    error.within("health checks cannot run, so containers keep their last status");
+                problem.get_or_insert_with(|| Problem::raise("health-probes", "", error));
+                continue;
+            }
+        };
+        problem = None;
         let next = health::apply_probe(&health, probe, started_at, config);
         let changed = next.status != health.status;
         health = next;
@@ -84,12 +94,13 @@ async fn probe_repeatedly(
     }
 }
 
+/// Fails if the daemon could not run the probe.
 async fn run_once(
     core: &Arc<Core>,
     container: &ContainerHandle,
     run: &Run,
     config: &ProbeConfig,
-) -> Probe {
+) -> Result<Probe> {
     let start = core.now();
     let id = [("execID", orc_base::Id::random().to_string())];
     for name in ["exec_create", "exec_start"] {
@@ -100,28 +111,30 @@ async fn run_once(
             &id,
         );
     }
-    let (exit_code, output) = match execute(core, container, run, config).await {
-        Ok((Some(code), output)) => (code, health::truncate_output(&output)),
+    let result = match execute(core, container, run, config).await {
+        Ok((Some(code), output)) => Ok((code, health::truncate_output(&output))),
         Ok((None, output)) => {
             let limit = orc_base::units::format_duration(config.timeout);
             let output = health::truncate_output(&output);
             let text = format!("Health check exceeded timeout ({limit}): {output}");
-            (-1, text)
+            Ok((-1, text))
         }
-        Err(error) => (-1, error.to_string()),
+        Err(error) if error.kind() == Kind::Unavailable => Err(error),
+        Err(error) => Ok((-1, error.to_string())),
     };
+    let exit_code = result.as_ref().map_or(-1, |(code, _)| *code);
     core.emit_from(
         Origin::Probe,
         container,
         "exec_die",
         &[id[0].clone(), ("exitCode", exit_code.to_string())],
     );
-    Probe {
+    Ok(Probe {
         start,
         end: core.now(),
         exit_code,
-        output,
-    }
+        output: result?.1,
+    })
 }
 
 /// Runs one probe. Returns its exit code (`None` if it timed out and was killed) and the start of its output.
@@ -137,23 +150,8 @@ async fn execute(
         stderr: true,
         ..ExecSpec::default()
     };
-    let record = crate::network::links::with_link_env(core, container.record())?;
-    let mut spec = translate::exec_spec(
-        &record,
-        &exec_spec,
-        &hostname(&record),
-        &core.cgroup_of(container.id()),
-        &core.host_limits,
-    )?;
-    let groups = cdi::groups(&core.cdi_spec_dirs, &record);
-    spec.process.groups.extend(groups);
-    spec.process.isolation = crate::isolation::process_isolation(core, &record)?;
+    let mut exec = run_exec::spawn(core, container, run, &exec_spec).await?;
     let deadline = tokio::time::Instant::now() + config.timeout;
-    let started = tokio::time::timeout_at(deadline, core.runtime.exec(&run.shim, &spec)).await;
-    let Ok(exec) = started else {
-        return Ok((None, Vec::new()));
-    };
-    let mut exec = exec?;
     let (stdout, stderr) = (exec.stdout.take(), exec.stderr.take());
     let mut output = Vec::new();
     let collect = collect_output(stdout, stderr, &mut output);
@@ -173,9 +171,13 @@ async fn execute(
     match result {
         Ok(code) => Ok((Some(code), output)),
         Err(_) => {
+            let was_stalled = has_overslept(deadline);
             process_tree::kill(core, container.id(), &exec).await;
             // A process in uninterruptible sleep cannot be killed; leave it to the kernel.
             let _ = tokio::time::timeout(KILL_TIMEOUT, exec.wait()).await;
+            if was_stalled {
+                return Err(Error::unavailable("the daemon was stalled"));
+            }
             Ok((None, output))
         }
     }

@@ -34,7 +34,7 @@ use crate::isolation::{netstack, users};
 use crate::network::{endpoints, links, overlays, sysctls};
 use crate::sandbox::namespaces;
 use crate::state::records::{Attachment, ContainerRecord};
-use crate::stdio::log_config;
+use crate::stdio::{log_collector, log_config};
 use crate::system::info::{hostname, node_name};
 
 /// The location of POSIX shared memory (shm_overview(7)).
@@ -202,6 +202,9 @@ async fn try_start(
     let (namespaces, netns) = create_namespaces(core, &record)
         .await
         .map_err(StartFailure::from_setup_error)?;
+    let awaits_client = record.awaits_client() && container.phase().exit().is_none();
+    let clients = container.early_clients.connect(awaits_client);
+    let clients = clients.map_err(StartFailure::from_setup_error)?;
     let (gate, release) = Gate::new().map_err(StartFailure::from_setup_error)?;
     let connected = async {
         connect(core, container, &record, netns)
@@ -213,7 +216,7 @@ async fn try_start(
             .await
             .map_err(StartFailure::from_setup_error)?;
         core.runtime
-            .start_gated(&spec, Some(gate))
+            .start_with(&spec, Some(gate), clients)
             .await
             .map_err(StartFailure::from_runtime_error)
     };
@@ -239,16 +242,18 @@ async fn runtime_spec(
     prepared: Prepared,
     namespaces: Namespaces,
 ) -> Result<ContainerSpec> {
+    let (inspected, node) = (inspect::inspect(core, container), node_name());
     let inputs = StartInputs {
         rootfs: prepared.rootfs,
         cgroup: core.cgroup_of(&record.id),
         state_dir: prepared.state_dir,
         log: log_config::spec(
-            &inspect::inspect(core, container),
-            &node_name(),
+            &inspected,
+            &node,
             core.store.log_path(&record.id),
             core.store.json_log_path(record),
         )?,
+        collector: log_collector::collector(&inspected, &node)?,
         namespaces,
         hostname: hostname(record),
         mounts: mounts::merge(generated_mounts(core, record)?, prepared.mounts),

@@ -9,13 +9,13 @@ use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::RestartPolicy;
 use orc_host::container::stop::StopOptions;
 use orc_host::stream::STOP_TIMEOUT;
-use orc_runtime::signal;
+use orc_runtime::{Process, signal};
 
 use crate::container::dependencies::service_of;
-use crate::container::handle::{ContainerHandle, Run};
+use crate::container::handle::ContainerHandle;
 use crate::container::lifecycle::{Action, Event, Phase};
 use crate::container::start::activate;
-use crate::container::{restart_marker, schedule};
+use crate::container::{restart_marker, schedule, stalls};
 use crate::core::{Core, blocking};
 
 /// How long to wait for a container to exit after SIGKILL.
@@ -116,7 +116,7 @@ async fn terminate(
     number: i32,
     timeout: Option<Duration>,
 ) -> Result<()> {
-    let Some(run) = container.run() else {
+    let Some(process) = stalls::first_process(core, container) else {
         // The container was waiting to be restarted.
         return Ok(());
     };
@@ -127,10 +127,9 @@ async fn terminate(
         // A failure must not prevent the stop.
         let _ = core.net.mark_stopping(container.id()).await;
     }
-    send_and_unpause(core, container, &run, number).await?;
-    let exited = container.wait_until(|state| !state.running);
-    if tokio::time::timeout(grace_period, exited).await.is_err() {
-        kill(core, container, &run).await?;
+    send_and_unpause(core, container, &process, number).await?;
+    if !stalls::wait_for_exit(core, container, &process, grace_period).await? {
+        kill(core, container, &process).await?;
     }
     container.wait_for_teardown().await;
     Ok(())
@@ -166,17 +165,16 @@ async fn mark_manually_stopped(core: &Arc<Core>, container: &ContainerHandle) ->
 }
 
 /// Sends SIGKILL and waits for the container to exit.
-async fn kill(core: &Arc<Core>, container: &Arc<ContainerHandle>, run: &Run) -> Result<()> {
-    send_and_unpause(core, container, run, signal::KILL).await?;
-    let exited = container.wait_until(|state| !state.running);
-    match tokio::time::timeout(KILL_TIMEOUT, exited).await {
-        Ok(_) => Ok(()),
-        Err(_) => Err(Error::timeout(format!(
-            "container {} did not exit within {}s of SIGKILL: it may be blocked on disk I/O",
-            container.record().name,
-            KILL_TIMEOUT.as_secs()
-        ))),
+async fn kill(core: &Arc<Core>, container: &Arc<ContainerHandle>, process: &Process) -> Result<()> {
+    send_and_unpause(core, container, process, signal::KILL).await?;
+    if stalls::wait_for_exit(core, container, process, KILL_TIMEOUT).await? {
+        return Ok(());
     }
+    Err(Error::timeout(format!(
+        "container {} did not exit within {}s of SIGKILL: it may be blocked on disk I/O",
+        container.record().name,
+        KILL_TIMEOUT.as_secs()
+    )))
 }
 
 /// Sends a signal to the init process, ignoring one that has already exited. A paused container is unpaused,
@@ -184,11 +182,11 @@ async fn kill(core: &Arc<Core>, container: &Arc<ContainerHandle>, run: &Run) -> 
 async fn send_and_unpause(
     core: &Arc<Core>,
     container: &Arc<ContainerHandle>,
-    run: &Run,
+    process: &Process,
     number: i32,
 ) -> Result<()> {
     let name = signal::name(number).unwrap_or_else(|| number.to_string());
-    match run.shim.signal(number) {
+    match process.signal(number) {
         Err(error) if error.kind() == Kind::NotFound => {}
         other => {
             other.context(|| format!("send {name} to container {}", container.record().name))?;
@@ -220,7 +218,10 @@ pub(crate) async fn signal(
         let _guard = container.op_lock.lock().await;
         return kill_now(core, container).await;
     }
-    let run = container.require_running()?;
+    let process = match stalls::first_process(core, container) {
+        Some(process) => process,
+        None => container.require_running()?.shim.process(),
+    };
     if is_terminating {
         match mark_manually_stopped(core, container).await {
             Err(error) if error.kind() == Kind::Unchanged => {}
@@ -228,18 +229,21 @@ pub(crate) async fn signal(
         }
     }
     match number {
-        signal::KILL => kill(core, container, &run).await,
-        _ => send_signal(core, container, &run, number),
+        signal::KILL => kill(core, container, &process).await,
+        _ => send_signal(core, container, &process, number),
     }
 }
 
-fn send_signal(core: &Core, container: &ContainerHandle, run: &Run, number: i32) -> Result<()> {
-    run.shim
-        .signal(number)
-        .map_err(|error| match error.kind() {
-            Kind::NotFound => not_running(container),
-            _ => error,
-        })?;
+fn send_signal(
+    core: &Core,
+    container: &ContainerHandle,
+    process: &Process,
+    number: i32,
+) -> Result<()> {
+    process.signal(number).map_err(|error| match error.kind() {
+        Kind::NotFound => not_running(container),
+        _ => error,
+    })?;
     core.emit(container, "kill", &[("signal", number.to_string())]);
     Ok(())
 }
@@ -250,8 +254,8 @@ pub(crate) async fn kill_now(core: &Arc<Core>, container: &Arc<ContainerHandle>)
         Err(error) if error.kind() == Kind::Unchanged => return Ok(()),
         other => other?,
     }
-    match container.run() {
-        Some(run) => kill(core, container, &run).await,
+    match stalls::first_process(core, container) {
+        Some(process) => kill(core, container, &process).await,
         None => Ok(()),
     }
 }

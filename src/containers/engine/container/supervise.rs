@@ -1,5 +1,5 @@
-//! Supervises a running container: runs its health checks, renews its identity certificate, and handles its
-//! exit.
+//! Supervises a running container: runs its health checks, renews its identity certificate, watches its
+//! shim, and handles its exit.
 
 use std::sync::Arc;
 
@@ -10,10 +10,11 @@ use orc_runtime::spec::Exit;
 use crate::container::actions::perform;
 use crate::container::handle::{ContainerHandle, Run};
 use crate::container::lifecycle::{Action, Event};
-use crate::container::{identity, probe, readings, restart_marker};
+use crate::container::{identity, probe, readings, restart_marker, stalls};
 use crate::core::Core;
 
-pub(crate) const SHIM_LOST: &str = "the shim exited unexpectedly, so the container was killed";
+pub(crate) const SHIM_LOST: &str =
+    "the shim exited unexpectedly or stalled, so the container was killed";
 
 /// Supervises a run in a background task until it exits.
 pub(crate) fn supervise(core: &Arc<Core>, container: &Arc<ContainerHandle>, run: Arc<Run>) {
@@ -23,6 +24,7 @@ pub(crate) fn supervise(core: &Arc<Core>, container: &Arc<ContainerHandle>, run:
         let exit = tokio::select! {
             exit = run.shim.wait() => exit,
             never = probes => match never {},
+            never = stalls::watch(&task_core, &task_container) => match never {},
             never = identity::renew(&task_core, &task_container) => match never {},
         };
         let error = run.shim.was_lost().then(|| SHIM_LOST.into());

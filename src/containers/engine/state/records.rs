@@ -49,6 +49,12 @@ pub(crate) struct ContainerRecord {
 }
 
 impl ContainerRecord {
+    /// Whether the output of the first run is held for a client that attaches after the start.
+    pub(crate) fn awaits_client(&self) -> bool {
+        let label = orc_host::container::AWAIT_ATTACH_LABEL;
+        self.spec.labels.contains_key(label)
+    }
+
     pub(crate) fn exit_policy(&self) -> ExitPolicy {
         ExitPolicy {
             restart: self.spec.restart,

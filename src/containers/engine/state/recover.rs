@@ -22,9 +22,9 @@ use crate::container::create::remove_partial;
 use crate::container::handle::{ContainerHandle, Run};
 use crate::container::lifecycle::{Event, Phase};
 use crate::container::remove::finish_removal;
-use crate::container::schedule;
 use crate::container::start::{StartFailure, abort_start, write_etc_files};
 use crate::container::supervise::{SHIM_LOST, handle_exit, supervise};
+use crate::container::{schedule, stalls};
 use crate::core::{Core, DeferredAction, blocking};
 use crate::sandbox::namespaces;
 use crate::state::records::{ContainerRecord, StateRecord};
@@ -175,22 +175,23 @@ async fn observe(core: &Arc<Core>, container: &Arc<ContainerHandle>) -> Observed
     observed.unwrap_or(Observed::Pending(adoption))
 }
 
-/// Waits for a slow shim in the background. Operations on its container wait too.
+/// Waits for a slow shim in the background. Its container can be stopped meanwhile, unless it is still starting.
 fn adopt_later(
     core: &Arc<Core>,
     container: &Arc<ContainerHandle>,
     adoption: BoxFuture<'static, Observed>,
 ) {
     let record = container.record();
-    tracing::warn!(container = %record.name, "the shim is not responding; waiting for it");
+    let problem = stalls::report_unadopted(core, container);
     core.volumes
         .adopt_mounts(volume_names(&record), container.id());
     // No requests are served yet, so the lock is free.
-    let guard = container.op_lock.clone().try_lock_owned();
+    let guard =
+        (!container.phase().is_running()).then(|| container.op_lock.clone().try_lock_owned());
     let (inner, container) = (core.clone(), container.clone());
     core.spawn("adopt a shim", async move {
         reconcile(&inner, &container, adoption.await).await;
-        drop(guard);
+        drop((guard, problem));
     });
 }
 

@@ -1,5 +1,4 @@
-//! Attaches clients to a container's stdio. Output is read from the log, from its current end or from its
-//! beginning; input is sent to the shim.
+//! Attaches clients to a container's stdio, through its shim.
 //!
 //! A client can attach to a stopped container. Input is then buffered until it starts, and the output ends
 //! when that run exits.
@@ -7,25 +6,27 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use orc_base::Result;
-use orc_host::stream::{Attached, Begin};
+use futures_util::stream;
+use orc_base::{Error, Result};
+use orc_host::stream::{Attached, Begin, Chunk};
 use tokio::io::{AsyncWrite, AsyncWriteExt, DuplexStream};
 
-use crate::container::handle::{ContainerHandle, Run};
+use crate::container::handle::{ContainerHandle, Run, WaitState};
 use crate::core::Core;
-use crate::stdio::logs;
+use crate::stdio::follower::Entry;
+use crate::stdio::output::RunOutput;
 use crate::stdio::pipes::Writer;
 
 /// How much input is buffered for a container that is not reading.
 const INPUT_BUFFER_BYTES: usize = 64 << 10;
 
-pub(crate) fn attach(
+pub(crate) async fn attach(
     core: &Arc<Core>,
     container: &Arc<ContainerHandle>,
     from: Begin,
 ) -> Result<Attached> {
     let record = container.record();
-    let output = logs::chunks(core, container, from)?;
+    let output = RunOutput::open(core, container, from, from == Begin::Start).await?;
     let input = record.spec.open_stdin.then(|| {
         let (client, reader) = tokio::io::duplex(INPUT_BUFFER_BYTES);
         let (container, exit_count) = (container.clone(), container.wait_state().exit_count);
@@ -38,9 +39,27 @@ pub(crate) fn attach(
     core.emit(container, "attach", &[]);
     Ok(Attached {
         input,
-        output,
+        output: Box::pin(stream::try_unfold(output, next_chunk)),
         terminal: record.spec.tty,
     })
+}
+
+async fn next_chunk(mut output: RunOutput) -> Result<Option<(Chunk, RunOutput)>> {
+    // Reading a file never yields by itself.
+    tokio::task::consume_budget().await;
+    match output.next().await? {
+        Some(Entry::Record(record)) => {
+            let chunk = Chunk {
+                output: record.stream,
+                bytes: record.bytes.into(),
+            };
+            Ok(Some((chunk, output)))
+        }
+        Some(Entry::Gap) => Err(Error::unavailable(
+            "the output is incomplete: a part of the container's log was discarded before it could be read",
+        )),
+        None => Ok(None),
+    }
 }
 
 /// Copies input to the run that follows `exit_count` exits, until either side closes.
@@ -49,9 +68,7 @@ async fn forward_stdin(
     container: &ContainerHandle,
     exit_count: u64,
 ) -> Result<()> {
-    let has_exited = |state: &crate::container::handle::WaitState| {
-        state.removed || state.exit_count > exit_count
-    };
+    let has_exited = |state: &WaitState| state.has_exited_since(exit_count);
     container
         .wait_until(|state| state.running || has_exited(state))
         .await;

@@ -1,6 +1,6 @@
 //! The log driver and its options: validation, the daemon's defaults, and the runtime's [`LogSpec`].
 //!
-//! Every driver also writes the binary log, which `logs` and `attach` read.
+//! Every driver but `none` also writes the binary log, which `logs` reads, unless its cache is disabled.
 
 use std::path::PathBuf;
 
@@ -14,8 +14,6 @@ use crate::stdio::log_collector::{self, DriverOptions};
 
 /// The driver that also writes Docker's JSON lines, and the default.
 const JSON_FILE: &str = "json-file";
-/// The size of a log that only `attach` reads.
-const ATTACH_ONLY_BYTES: u64 = 1 << 20;
 const MIN_FILE_BYTES: u64 = 4096;
 
 const COMMON_OPTIONS: &str = "env env-regex labels labels-regex max-buffer-size mode tag";
@@ -115,15 +113,17 @@ pub(crate) fn check_readable(log: &LogConfig) -> Result<()> {
     Err(Error::unsupported(format!("cannot read logs: {reason}")))
 }
 
-/// Builds the log spec for one run. `hostname` is the host's.
+/// Builds the log spec for one run, if it has a log. `hostname` is the host's.
 pub(crate) fn spec(
     container: &Container,
     hostname: &str,
     path: PathBuf,
     json_path: Option<PathBuf>,
-) -> Result<LogSpec> {
+) -> Result<Option<LogSpec>> {
     let log = &container.spec.log;
-    let (max_bytes, max_files) = rotation_limits(log)?;
+    let Some((max_bytes, max_files)) = rotation_limits(log)? else {
+        return Ok(None);
+    };
     let json = json_path.map(|path| {
         attributes(container, hostname).map(|attributes| JsonLogSpec {
             path,
@@ -132,13 +132,12 @@ pub(crate) fn spec(
             compress: DriverOptions(log).flag("compress").unwrap_or(false),
         })
     });
-    Ok(LogSpec {
+    Ok(Some(LogSpec {
         path,
         max_bytes,
         max_files,
         json: json.transpose()?,
-        collector: log_collector::collector(container, hostname)?,
-    })
+    }))
 }
 
 fn is_cache_disabled(log: &LogConfig) -> Result<bool> {
@@ -146,10 +145,10 @@ fn is_cache_disabled(log: &LogConfig) -> Result<bool> {
     Ok(has_cache && DriverOptions(log).flag("cache-disabled")?)
 }
 
-/// The size at which a log file is rotated, and the number of files to keep.
-fn rotation_limits(log: &LogConfig) -> Result<(u64, u32)> {
+/// The size at which a log file is rotated, and the number of files to keep. `None` means no log.
+fn rotation_limits(log: &LogConfig) -> Result<Option<(u64, u32)>> {
     if log.driver == "none" || is_cache_disabled(log)? {
-        return Ok((ATTACH_ONLY_BYTES, 1));
+        return Ok(None);
     }
     let (prefix, bytes, files) = match driver(log) {
         JSON_FILE => ("", 10 << 20, 3),
@@ -162,8 +161,8 @@ fn rotation_limits(log: &LogConfig) -> Result<(u64, u32)> {
         count.ok_or_else(|| Error::invalid("use a number of at least 1"))
     })?;
     let size = options.bytes(&format!("{prefix}max-size"))?;
-    Ok((
+    Ok(Some((
         size.unwrap_or(bytes).max(MIN_FILE_BYTES),
         count.unwrap_or(files).min(MAX_FILES),
-    ))
+    )))
 }

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::mpsc;
 
 use crate::config::{cdi, translate};
-use crate::container::handle::ContainerHandle;
+use crate::container::handle::{ContainerHandle, Run};
 use crate::container::lifecycle::Phase;
 use crate::container::process_tree;
 use crate::core::Core;
@@ -78,7 +78,7 @@ pub(crate) async fn start(core: &Arc<Core>, id: &str, detach: bool) -> Result<At
             // Nothing will supervise the process, so it must not keep running.
             process_tree::kill(core, container.id(), &exec).await;
             core.execs.mark_exited(id, 128);
-            return Err(error);
+            return Err(error.with_kind(Kind::Unavailable));
         }
     };
     emit(core, &container, "exec_start", &spec, id, None);
@@ -87,7 +87,28 @@ pub(crate) async fn start(core: &Arc<Core>, id: &str, detach: bool) -> Result<At
 
 async fn run(core: &Arc<Core>, container: &ContainerHandle, spec: &ExecSpec) -> Result<Exec> {
     check_can_exec(container)?;
-    let run = container.require_running()?;
+    spawn(core, container, &*container.require_running()?, spec).await
+}
+
+/// Starts a process in a container. `Unavailable` means that the daemon failed, and says nothing about the container.
+pub(crate) async fn spawn(
+    core: &Core,
+    container: &ContainerHandle,
+    run: &Run,
+    spec: &ExecSpec,
+) -> Result<Exec> {
+    let runtime_spec = runtime_spec(core, container, spec).map_err(|error| match error.kind() {
+        Kind::Internal | Kind::Exhausted => error.with_kind(Kind::Unavailable),
+        _ => error,
+    })?;
+    core.runtime.exec(&run.shim, &runtime_spec).await
+}
+
+fn runtime_spec(
+    core: &Core,
+    container: &ContainerHandle,
+    spec: &ExecSpec,
+) -> Result<orc_runtime::spec::ExecSpec> {
     let record = links::with_link_env(core, container.record())?;
     let cgroup = core.cgroup_of(container.id());
     let mut runtime_spec = translate::exec_spec(
@@ -100,7 +121,7 @@ async fn run(core: &Arc<Core>, container: &ContainerHandle, spec: &ExecSpec) -> 
     let groups = cdi::groups(&core.cdi_spec_dirs, &record);
     runtime_spec.process.groups.extend(groups);
     runtime_spec.process.isolation = crate::isolation::process_isolation(core, &record)?;
-    core.runtime.exec(&run.shim, &runtime_spec).await
+    Ok(runtime_spec)
 }
 
 /// An attachment whose only output is the error that prevented the start.
@@ -126,10 +147,10 @@ fn error_output(spec: &ExecSpec, error: &Error) -> Attached {
 /// The daemon's ends of an exec's standard streams.
 struct Stdio {
     input: Option<OwnedFd>,
-    outputs: Vec<(Output, OwnedFd)>,
+    outputs: Vec<(Output, Reader)>,
 }
 
-/// Fails if a terminal cannot be duplicated because the daemon is out of file descriptors.
+/// Fails if the daemon is out of file descriptors.
 fn take_stdio(exec: &mut Exec) -> Result<Stdio> {
     let input = exec.stdin.take();
     let outputs = match &exec.terminal {
@@ -146,7 +167,13 @@ fn take_stdio(exec: &mut Exec) -> Result<Stdio> {
         (Some(terminal), _) => Some(terminal.try_clone()?),
         (None, input) => input,
     };
-    Ok(Stdio { input, outputs })
+    let readers = outputs
+        .into_iter()
+        .map(|(output, fd)| Ok((output, Reader::new(fd)?)));
+    Ok(Stdio {
+        input,
+        outputs: readers.collect::<Result<_>>()?,
+    })
 }
 
 fn attach(
@@ -199,17 +226,22 @@ async fn supervise(
     id: String,
     spec: ExecSpec,
     exec: Arc<Exec>,
-    outputs: Vec<(Output, OwnedFd)>,
+    outputs: Vec<(Output, Reader)>,
     sender: mpsc::Sender<Chunk>,
 ) {
     let (exited, exit_rx) = tokio::sync::watch::channel(false);
-    let readers = outputs.into_iter().map(|(output, fd)| {
+    let readers = outputs.into_iter().map(|(output, reader)| {
         let wanted = match output {
             _ if spec.tty => true,
             Output::Stdout => spec.stdout,
             Output::Stderr => spec.stderr,
         };
-        forward_output(output, fd, wanted.then(|| sender.clone()), exit_rx.clone())
+        forward_output(
+            output,
+            reader,
+            wanted.then(|| sender.clone()),
+            exit_rx.clone(),
+        )
     });
     let readers = futures_util::future::join_all(readers);
     let wait = async {
@@ -230,13 +262,10 @@ async fn supervise(
 /// child may hold the write end open.
 async fn forward_output(
     output: Output,
-    fd: OwnedFd,
+    mut reader: Reader,
     mut sender: Option<mpsc::Sender<Chunk>>,
     mut exit_rx: tokio::sync::watch::Receiver<bool>,
 ) {
-    let Ok(mut reader) = Reader::new(fd) else {
-        return;
-    };
     let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         let count = tokio::select! {

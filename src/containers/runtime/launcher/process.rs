@@ -66,9 +66,15 @@ fn daemonize() -> Result<()> {
 /// Returns the task in the forked shim, and `None` in the launcher.
 fn fork_shim(single_threaded: &SingleThreaded, packet: Packet) -> Option<Task> {
     let mut fds = packet.fds.into_iter();
+    let control = fds.next()?;
+    let Some(request) = fds.next() else {
+        // A ping.
+        let _ = wire::send(&control, &Report::Accepted, &[]);
+        return None;
+    };
     let task = Task {
-        request: fds.next()?,
-        control: fds.next()?,
+        request,
+        control,
         extra: fds.next(),
     };
     match linux::fork(single_threaded) {

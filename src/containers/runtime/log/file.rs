@@ -54,15 +54,21 @@ impl RotatingFile {
         self.size + bytes as u64 <= self.max_bytes
     }
 
+    /// Rotates the file unless it has room for `bytes` more. Returns whether it is empty now.
+    pub(super) fn make_room(&mut self, bytes: usize) -> Result<bool> {
+        if self.size > 0 && !self.has_room(bytes) {
+            self.rotate()?;
+        }
+        Ok(self.size == 0)
+    }
+
     /// Appends all parts to the same file, or none of them on error.
     pub(super) fn append(&mut self, mut parts: &mut [IoSlice<'_>]) -> Result<()> {
         let length = parts.iter().map(|part| part.len()).sum();
         if length == 0 {
             return Ok(());
         }
-        if self.size > 0 && !self.has_room(length) {
-            self.rotate()?;
-        }
+        self.make_room(length)?;
         while !parts.is_empty() {
             match self.file.write_vectored(parts) {
                 Ok(0) => return self.roll_back(std::io::ErrorKind::WriteZero.into()),

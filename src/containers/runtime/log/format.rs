@@ -3,6 +3,9 @@
 //! A record is `u32 length | u8 stream | i64 nanoseconds | bytes | u32 length`, little-endian. It holds
 //! exactly one chunk read from the container, which may be binary. The trailing length lets a reader walk
 //! backwards. Readers stop before a record that a crash has truncated, and the next writer removes it.
+//!
+//! A file that a rotation has begun starts with a link: an empty record with the time of the previous file's last
+//! record. It tells a reader whose file was removed whether it has missed another one.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -50,7 +53,7 @@ fn stream_from_code(code: u8) -> Option<Stream> {
 }
 
 /// The result of parsing the record at the start of a buffer.
-pub(super) enum Parsed {
+pub(crate) enum Parsed {
     Complete {
         record: Record,
         size: usize,
@@ -60,7 +63,7 @@ pub(super) enum Parsed {
     Corrupt,
 }
 
-pub(super) fn parse(bytes: &[u8]) -> Parsed {
+pub(crate) fn parse(bytes: &[u8]) -> Parsed {
     let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else {
         return Parsed::Partial;
     };
@@ -85,7 +88,7 @@ pub(super) fn parse(bytes: &[u8]) -> Parsed {
     }
 }
 
-pub(super) fn header(length: usize, stream: Stream, time: Time) -> [u8; HEADER_BYTES] {
+pub(crate) fn header(length: usize, stream: Stream, time: Time) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[..4].copy_from_slice(&(length as u32).to_le_bytes());
     header[4] = stream_code(stream);
@@ -118,6 +121,24 @@ pub(super) fn record_before(file: &File, end: u64) -> Result<Option<(Record, u64
         Parsed::Complete { record, .. } => Ok(Some((record, start))),
         Parsed::Partial | Parsed::Corrupt => Ok(None),
     }
+}
+
+/// The time of a file's last complete record.
+pub(super) fn last_time(file: &File) -> Result<Option<Time>> {
+    let last = record_before(file, valid_length(file)?)?;
+    Ok(last.map(|(record, _)| record.at))
+}
+
+/// Whether `next` directly follows `previous`. That is unknown until `next` has a record.
+pub(super) fn is_linked(previous: &File, next: &File) -> Result<Option<bool>> {
+    let mut first = [0; FRAMING_BYTES];
+    if next.read_at(&mut first, 0)? < FRAMING_BYTES {
+        return Ok(None);
+    }
+    let Parsed::Complete { record, .. } = parse(&first) else {
+        return Ok(Some(false));
+    };
+    Ok(Some(Some(record.at) == last_time(previous)?))
 }
 
 /// The end offset of the last complete record.

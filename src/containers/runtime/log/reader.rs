@@ -2,6 +2,9 @@
 //!
 //! The reader never blocks. It yields `None` at the current end of the log, and can be polled again once the
 //! log has grown (watch its directory). A partially written record is not returned.
+//!
+//! Reading continues after two errors: `Invalid` for a corrupt part, and `Expired` for files that were rotated out
+//! before they were read.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -11,8 +14,8 @@ use orc_base::{Context, Error, Kind, Result};
 use rustix::fs::OFlags;
 
 use crate::log::format::{
-    FRAMING_BYTES, MAX_DATA_BYTES, MAX_FILES, Parsed, Record, open, parse, record_before,
-    rotated_path, valid_length,
+    FRAMING_BYTES, MAX_DATA_BYTES, MAX_FILES, Parsed, Record, is_linked, open, parse,
+    record_before, rotated_path, valid_length,
 };
 
 const READ_BYTES: usize = 64 << 10;
@@ -116,7 +119,7 @@ impl LogReader {
             if let Some(record) = self.next_in_file()? {
                 return Ok(Some(record));
             }
-            let Some(next) = self.next_file()? else {
+            let Some((next, is_adjacent)) = self.next_file()? else {
                 return Ok(None);
             };
             // The file was rotated and is now final, but it may have grown since the last read.
@@ -124,6 +127,10 @@ impl LogReader {
                 return Ok(Some(record));
             }
             self.switch_to(0, next);
+            if !is_adjacent {
+                let message = "the log was rotated faster than it was read";
+                return Err(Error::new(Kind::Expired, message));
+            }
         }
         Ok(None)
     }
@@ -193,8 +200,8 @@ impl LogReader {
         Ok(false)
     }
 
-    /// The next newer file, or `None` if the current file is the newest.
-    fn next_file(&self) -> Result<Option<File>> {
+    /// The next newer file and whether it directly follows, or `None` if the current file is the newest.
+    fn next_file(&self) -> Result<Option<(File, bool)>> {
         let Some(file) = &self.file else {
             return Ok(None);
         };
@@ -209,11 +216,16 @@ impl LogReader {
                         .transpose()?;
                     if id_at_index == Some(current_id) {
                         // `None` between the rename and the creation of the new file.
-                        return Ok(next);
+                        return Ok(next.map(|next| (next, true)));
                     }
                 }
-                // The file was rotated out, so this reader has missed some output.
-                None => return open_oldest(&self.path),
+                // The file was rotated out, and maybe others after it.
+                None => {
+                    let Some(oldest) = open_oldest(&self.path)? else {
+                        return Ok(None);
+                    };
+                    return Ok(is_linked(file, &oldest)?.map(|is_linked| (oldest, is_linked)));
+                }
             }
         }
         Ok(None)

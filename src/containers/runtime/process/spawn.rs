@@ -117,13 +117,13 @@ impl Spawn<'_> {
         }
     }
 
-    /// Waits for a message from the child. The daemon sends nothing during a start, so any event on the
-    /// control socket means that it was closed.
+    /// Waits for a message from the child. Requests on the control socket are left for later, so only its
+    /// hang-up is polled.
     fn wait(&self, socket: &OwnedFd) -> Result<()> {
         loop {
             let mut fds = [
                 PollFd::new(socket, PollFlags::IN),
-                PollFd::from_borrowed_fd(self.control, PollFlags::IN),
+                PollFd::from_borrowed_fd(self.control, PollFlags::empty()),
             ];
             match rustix::event::poll(&mut fds, None) {
                 Err(Errno::INTR) => continue,

@@ -27,8 +27,8 @@ pub(crate) struct ParentStdio {
     pub(crate) terminal: Option<OwnedFd>,
 }
 
-/// Creates both sides. Streams that are not requested are connected to `/dev/null`.
-pub(crate) fn open(terminal: bool, stdin: bool, output: bool) -> Result<(ChildStdio, ParentStdio)> {
+/// Creates both sides. Unless it is requested, stdin is `/dev/null`.
+pub(crate) fn open(terminal: bool, stdin: bool) -> Result<(ChildStdio, ParentStdio)> {
     if terminal {
         return Ok((ChildStdio::Terminal, ParentStdio::default()));
     }
@@ -39,18 +39,10 @@ pub(crate) fn open(terminal: bool, stdin: bool, output: bool) -> Result<(ChildSt
             parent.stdin = Some(write);
             read
         }
-        false => null(OFlags::RDONLY)?,
+        false => null()?,
     };
-    let open_output = |read_end: &mut Option<OwnedFd>| match output {
-        true => {
-            let (read, write) = pipe()?;
-            *read_end = Some(read);
-            Ok(write)
-        }
-        false => null(OFlags::WRONLY),
-    };
-    let stdout = open_output(&mut parent.stdout)?;
-    let stderr = open_output(&mut parent.stderr)?;
+    let ((read_stdout, stdout), (read_stderr, stderr)) = (pipe()?, pipe()?);
+    (parent.stdout, parent.stderr) = (Some(read_stdout), Some(read_stderr));
     Ok((ChildStdio::Pipes([input, stdout, stderr]), parent))
 }
 
@@ -126,7 +118,7 @@ fn pipe() -> Result<(OwnedFd, OwnedFd)> {
     rustix::pipe::pipe_with(PipeFlags::CLOEXEC).context(|| "create a pipe")
 }
 
-fn null(access: OFlags) -> Result<OwnedFd> {
-    rustix::fs::open("/dev/null", access | OFlags::CLOEXEC, Mode::empty())
+fn null() -> Result<OwnedFd> {
+    rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
         .context(|| "open /dev/null")
 }

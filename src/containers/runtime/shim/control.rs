@@ -1,14 +1,26 @@
 //! The daemon's end of the control socket to a shim.
 
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use orc_base::{Context, Error, Result};
+use orc_host::container::UserIds;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use crate::shim::wire::{Packet, Report, ShimRequest};
+use crate::shim::wire::{Packet, Report, ShimRequest, StdioFds};
+
+/// A shim's connection, with the contents of its [`Report::Running`].
+#[derive(Debug)]
+pub(crate) struct Started {
+    pub(crate) control: ShimConnection,
+    pub(crate) pid: i32,
+    pub(crate) user: Option<UserIds>,
+    pub(crate) can_attach: bool,
+    pub(crate) stdio: StdioFds,
+    pub(crate) fds: Vec<OwnedFd>,
+}
 
 /// An async packet socket connected to one shim.
 #[derive(Debug)]
@@ -45,13 +57,13 @@ impl ShimConnection {
         }
     }
 
-    pub(crate) async fn send(&self, request: ShimRequest) -> Result<()> {
+    pub(crate) async fn send(&self, request: ShimRequest, fds: &[BorrowedFd<'_>]) -> Result<()> {
         let bytes = serde_json::to_vec(&request)?;
         let send = self.0.async_io(Interest::WRITABLE, |socket| {
             Ok(crate::shim::wire::send_packet(
                 socket,
                 &bytes,
-                &[],
+                fds,
                 SendFlags::DONTWAIT,
             )?)
         });
@@ -59,11 +71,13 @@ impl ShimConnection {
     }
 }
 
-/// The error for a caller whose shim exited before it responded.
-pub(crate) fn shim_exited(action: &str) -> Error {
-    Error::unavailable(format!(
-        "{action}: the shim exited unexpectedly (it may have been killed)"
-    ))
+/// Sends a signal through a pidfd.
+pub(crate) fn send_signal(pidfd: &OwnedFd, signal: i32) -> Result<()> {
+    match crate::sys::linux::pidfd_send_signal(pidfd.as_fd(), signal) {
+        Err(Errno::SRCH) => Err(Error::not_found("the process has already exited")),
+        Err(Errno::INVAL) => Err(Error::invalid(format!("invalid signal {signal}"))),
+        other => other.context(|| format!("send signal {signal}")),
+    }
 }
 
 /// Duplicates a descriptor with close-on-exec, above the stdio range.

@@ -6,8 +6,7 @@ use orc_base::{Error, Result};
 use tokio::sync::watch;
 
 use crate::process::terminal::resize;
-use crate::shim::control::ShimConnection;
-use crate::shim::handle::send_signal;
+use crate::shim::control::{ShimConnection, send_signal};
 use crate::shim::wire::{Report, StdioFds};
 
 /// Reported if the shim disappears: the same code as for SIGKILL.

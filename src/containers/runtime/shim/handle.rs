@@ -9,13 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use orc_base::{Clock, Context, Error, Result};
+use orc_base::{Clock, Context, Error, Kind, Result};
 use orc_host::container::UserIds;
-use rustix::io::Errno;
 use tokio::sync::watch;
 
 use crate::cgroup::Layout;
-use crate::shim::control::{ShimConnection, duplicate};
+use crate::shim::attachment::Attachment;
+use crate::shim::control::{ShimConnection, Started, duplicate, send_signal};
+use crate::shim::stall::Process;
 use crate::shim::state::StateDir;
 use crate::shim::wire::{Report, ShimRequest, StdioFds};
 use crate::spec::Exit;
@@ -28,6 +29,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct ShimHandle {
     pid: i32,
     user: Option<UserIds>,
+    can_attach: bool,
     state: StateDir,
     pidfd: Arc<OwnedFd>,
     terminal: Option<OwnedFd>,
@@ -39,15 +41,16 @@ pub struct ShimHandle {
 }
 
 impl ShimHandle {
-    /// Builds the handle from the shim's first report and its descriptors.
-    pub(crate) fn new(
-        control: ShimConnection,
-        pid: i32,
-        user: Option<UserIds>,
-        stdio: StdioFds,
-        fds: Vec<OwnedFd>,
-        state: StateDir,
-    ) -> Result<Self> {
+    /// Builds the handle from the shim's first report.
+    pub(crate) fn new(started: Started, state: StateDir) -> Result<Self> {
+        let Started {
+            control,
+            pid,
+            user,
+            can_attach,
+            stdio,
+            fds,
+        } = started;
         let (pidfd, mut fds) = stdio.split(fds)?;
         let pidfd = Arc::new(pidfd);
         let (mut terminal, mut stdin) = (None, None);
@@ -69,6 +72,7 @@ impl ShimHandle {
         Ok(Self {
             pid,
             user,
+            can_attach,
             state,
             pidfd,
             terminal,
@@ -117,6 +121,25 @@ impl ShimHandle {
         send_signal(&self.pidfd, signal)
     }
 
+    /// The first process.
+    pub fn process(&self) -> Process {
+        Process(Arc::clone(&self.pidfd))
+    }
+
+    /// Returns all output that is written after this call, or `None` under a shim of 0.4.0 or older.
+    pub async fn attach(&self) -> Result<Option<Attachment>> {
+        if !self.can_attach {
+            return Ok(None);
+        }
+        let (attachment, socket) = Attachment::new()?;
+        let fds = [socket.as_fd()];
+        match self.control.send(ShimRequest::Attach, &fds).await {
+            // A shim that has exited has no more output.
+            Err(error) if error.kind() != Kind::Unavailable => Err(error),
+            _ => Ok(Some(attachment)),
+        }
+    }
+
     /// A duplicate of the write end of stdin, or of the terminal. `None` if the container has neither or
     /// stdin was closed.
     pub async fn stdin(&self) -> Result<Option<OwnedFd>> {
@@ -133,7 +156,7 @@ impl ShimHandle {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         match stdin {
-            Some(_) => self.control.send(ShimRequest::CloseStdin).await,
+            Some(_) => self.control.send(ShimRequest::CloseStdin, &[]).await,
             None => Ok(()),
         }
     }
@@ -189,22 +212,20 @@ async fn watch_exit(
         Some(status) => status,
         None => {
             was_lost.store(true, Ordering::Relaxed);
-            handle_lost_shim(&pidfd, state).await
+            handle_lost_shim(&Process(pidfd), state).await
         }
     };
     exit.send_replace(Some(status));
 }
 
 /// Kills the container, and then records its exit and cleans up in place of the shim.
-async fn handle_lost_shim(pidfd: &OwnedFd, state: StateDir) -> Exit {
+async fn handle_lost_shim(process: &Process, state: StateDir) -> Exit {
     tracing::warn!(
         "the shim of {} exited unexpectedly; killing its container",
         state.path().display()
     );
-    let _ = send_signal(pidfd, crate::signal::KILL);
-    if let Ok(Ok(async_pidfd)) = duplicate(pidfd).map(crate::sys::linux::async_fd) {
-        let _ = tokio::time::timeout(KILL_TIMEOUT, async_pidfd.readable()).await;
-    }
+    let _ = process.signal(crate::signal::KILL);
+    let _ = tokio::time::timeout(KILL_TIMEOUT, process.exited()).await;
     let exit = Exit {
         code: 128 + crate::signal::KILL,
         oom_killed: false,
@@ -220,13 +241,4 @@ async fn handle_lost_shim(pidfd: &OwnedFd, state: StateDir) -> Exit {
         tracing::warn!("clean up after the shim exited: {error}");
     }
     exit
-}
-
-/// Sends a signal through a pidfd.
-pub(crate) fn send_signal(pidfd: &OwnedFd, signal: i32) -> Result<()> {
-    match crate::sys::linux::pidfd_send_signal(pidfd.as_fd(), signal) {
-        Err(Errno::SRCH) => Err(Error::not_found("the process has already exited")),
-        Err(Errno::INVAL) => Err(Error::invalid(format!("invalid signal {signal}"))),
-        other => other.context(|| format!("send signal {signal}")),
-    }
 }

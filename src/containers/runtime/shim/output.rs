@@ -1,19 +1,19 @@
-//! Copies a container's output into its log.
+//! Copies a container's output to its attached clients, its log and its collector.
 //!
 //! Each chunk that is read becomes one record immediately. If the log cannot be written, for example on a
-//! full disk, the output is dropped rather than blocking the container, and the number of lost bytes is
-//! logged once writing works again. Only a slow collector can block the container, while its shipper's buffer
-//! is full.
+//! full disk, the chunk is left out of it rather than blocking the container, and the number of lost bytes is
+//! logged once writing works again. A slow client or collector blocks the container, while its socket is full.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use orc_base::{Clock, clock::SystemClock};
+use orc_base::{Clock, Time, clock::SystemClock};
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::time::Timespec;
 
 use crate::log::ship::Shipper;
 use crate::log::{LogWriter, Stream};
+use crate::shim::clients::Clients;
 
 const CHUNK_BYTES: usize = 16 << 10;
 /// Limits the drain after the exit, since a process outside the container may still hold the pipes open.
@@ -32,6 +32,7 @@ pub(super) struct Output {
     terminal: bool,
     log: Option<LogWriter>,
     pub(super) shipper: Option<Shipper>,
+    pub(super) clients: Clients,
     lost_bytes: u64,
 }
 
@@ -54,6 +55,7 @@ impl Output {
             streams: [terminal.or(stdout), stderr],
             log,
             shipper: None,
+            clients: Clients::default(),
             lost_bytes: 0,
         }
     }
@@ -69,19 +71,28 @@ impl Output {
         streams.filter_map(|(index, stream)| Some((index, stream.as_ref()?.as_fd())))
     }
 
-    /// Copies one chunk into the log.
+    /// Copies one chunk.
     pub(super) fn read(&mut self, index: usize) {
-        if self.blocked_on().is_none() && self.copy_chunk(index) == ReadResult::Eof {
+        if self.blocked_on().next().is_none() && self.copy_chunk(index) == ReadResult::Eof {
             self.streams[index] = None;
         }
     }
 
-    /// The socket that must become writable before more output is read, if any.
-    pub(super) fn blocked_on(&self) -> Option<BorrowedFd<'_>> {
-        self.shipper.as_ref()?.blocked_on()
+    /// The sockets that must become writable before more output is read.
+    pub(super) fn blocked_on(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        let shipper = self.shipper.as_ref().and_then(Shipper::blocked_on);
+        self.clients.blocked_on().chain(shipper)
     }
 
-    /// Copies the remaining output after the container has exited.
+    /// Sends what those sockets now accept.
+    pub(super) fn flush(&mut self) {
+        self.clients.flush();
+        if let Some(shipper) = &mut self.shipper {
+            shipper.flush();
+        }
+    }
+
+    /// Copies the remaining output after the container has exited. It does not wait for the clients.
     pub(super) fn drain(&mut self) {
         if let Some(shipper) = &mut self.shipper {
             shipper.grow_send_buffer(MAX_DRAIN_BYTES);
@@ -96,6 +107,7 @@ impl Output {
                 }
             }
         }
+        self.clients.complete(SystemClock.now());
         if let Some(log) = &mut self.log {
             // A full disk must not prevent the exit from being reported.
             let _ = log.finish(SystemClock.now());
@@ -125,9 +137,11 @@ impl Output {
                 let count = bytes.len();
                 let bytes: &[u8] = bytes;
                 let stream = [Stream::Stdout, Stream::Stderr][index];
-                store(&mut self.log, &mut self.lost_bytes, stream, bytes);
+                let now = SystemClock.now();
+                self.clients.send(stream, now, bytes);
+                store(&mut self.log, &mut self.lost_bytes, stream, now, bytes);
                 if let Some(shipper) = &mut self.shipper {
-                    shipper.send(stream, SystemClock.now(), bytes);
+                    shipper.send(stream, now, bytes);
                 }
                 ReadResult::Data(count)
             }
@@ -138,11 +152,16 @@ impl Output {
     }
 }
 
-fn store(log: &mut Option<LogWriter>, lost_bytes: &mut u64, stream: Stream, bytes: &[u8]) {
+fn store(
+    log: &mut Option<LogWriter>,
+    lost_bytes: &mut u64,
+    stream: Stream,
+    now: Time,
+    bytes: &[u8],
+) {
     let Some(log) = log else {
         return;
     };
-    let now = SystemClock.now();
     if *lost_bytes > 0 {
         let note = format!(
             "orc: {lost_bytes} bytes of output were dropped because they could not be written to the log\n"

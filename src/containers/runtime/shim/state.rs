@@ -22,7 +22,8 @@ const EXIT_FILE: &str = "exit.json";
 const RUN_FILE: &str = "run.json";
 const SOCKET: &str = "shim.sock";
 const MAX_FILE_BYTES: u64 = 64 << 10;
-const BACKLOG: i32 = 8;
+/// The connections to a stalled shim stay in the backlog, even after their daemons have closed them.
+const BACKLOG: i32 = 128;
 
 /// The state directory of one container.
 #[derive(Debug, Clone)]
@@ -110,10 +111,15 @@ impl StateDir {
         Ok(socket)
     }
 
-    /// Connects to the shim. Returns `None` if no shim is listening.
+    /// Connects to the shim. Returns `None` if no shim is listening, and fails with `Timeout` if its backlog is full.
     pub(crate) fn connect(&self) -> Result<Option<OwnedFd>> {
         let socket = socket()?;
-        match self.with_socket_address(SOCKET, |address| rustix::net::connect(&socket, address)) {
+        rustix::io::ioctl_fionbio(&socket, true)?;
+        let connect = |address: &SocketAddrUnix| match rustix::net::connect(&socket, address) {
+            Err(Errno::AGAIN) => Err(Errno::TIMEDOUT),
+            other => other,
+        };
+        match self.with_socket_address(SOCKET, connect) {
             Ok(()) => Ok(Some(socket)),
             Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unavailable) => Ok(None),
             Err(error) => {

@@ -1,7 +1,7 @@
 //! The shim's event loop: copies output, serves daemons and handles the container's exit.
 //!
 //! When the first process exits, the shim checks for an OOM kill, removes the cgroups, drains the output,
-//! saves the exit status, notifies the daemons, and finally unmounts the root.
+//! saves the exit status, notifies the daemons, and unmounts the root. Only then does it wait for slow clients.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -17,9 +17,10 @@ use crate::cgroup::Cgroup;
 use crate::process::hooks::HookRunner;
 use crate::process::init::exit_code;
 use crate::rootfs::overlay::RootMountGuard;
+use crate::shim::clients::Clients;
 use crate::shim::output::Output;
 use crate::shim::state::StateDir;
-use crate::shim::wire::{self, Report, ShimRequest, StdioFds};
+use crate::shim::wire::{self, Packet, Report, ShimRequest, StdioFds};
 use crate::spec::{Exit, HookStage};
 use crate::sys::linux::SingleThreaded;
 
@@ -53,7 +54,7 @@ struct Container {
 enum Event {
     ChildExited,
     Output(usize),
-    ShipperWritable,
+    Writable,
     Connection,
     Daemon(usize),
 }
@@ -136,6 +137,7 @@ impl Supervisor {
             pid: self.pid.as_raw_nonzero().get(),
             stdio,
             user: self.user.clone(),
+            attach: true,
             warnings: wire::truncate_warnings(warnings),
         };
         wire::send(daemon, &report, &all)
@@ -157,7 +159,7 @@ impl Supervisor {
                 match event {
                     Event::ChildExited => {
                         if let Some(code) = self.reap() {
-                            return self.finish(single_threaded, code);
+                            return self.finish(single_threaded, code).deliver();
                         }
                     }
                     Event::Output(index) => {
@@ -165,29 +167,26 @@ impl Supervisor {
                             container.output.read(index);
                         }
                     }
-                    Event::ShipperWritable => {
-                        let container = self.container.as_mut();
-                        if let Some(shipper) =
-                            container.and_then(|container| container.output.shipper.as_mut())
-                        {
-                            shipper.flush();
+                    Event::Writable => {
+                        if let Some(container) = &mut self.container {
+                            container.output.flush();
                         }
                     }
                     Event::Connection => self.accept(),
-                    Event::Daemon(index) => self.handle_request(index),
+                    Event::Daemon(index) => self.handle_requests(index),
                 }
             }
         }
     }
 
-    /// Daemon events come last and in reverse order, so that removing a daemon does not shift the remaining
-    /// indexes.
+    /// Daemons are polled last and handled first, so that a client gets all output that follows its request. They
+    /// are in reverse order, so that removing one does not shift the remaining indexes.
     fn poll_events(&self) -> Vec<Event> {
         let mut fds = vec![(Event::ChildExited, self.sigchld.as_fd())];
         if let Some(container) = &self.container {
-            if let Some(shipper) = container.output.blocked_on() {
-                fds.push((Event::ShipperWritable, shipper));
-            } else {
+            let blocked = container.output.blocked_on();
+            fds.extend(blocked.map(|fd| (Event::Writable, fd)));
+            if fds.len() == 1 {
                 let outputs = container.output.open_streams();
                 fds.extend(outputs.map(|(index, fd)| (Event::Output(index), fd)));
             }
@@ -198,7 +197,7 @@ impl Supervisor {
         let mut polled: Vec<PollFd<'_>> = fds
             .iter()
             .map(|(event, fd)| match event {
-                Event::ShipperWritable => PollFd::from_borrowed_fd(*fd, PollFlags::OUT),
+                Event::Writable => PollFd::from_borrowed_fd(*fd, PollFlags::OUT),
                 _ => PollFd::from_borrowed_fd(*fd, PollFlags::IN),
             })
             .collect();
@@ -206,10 +205,11 @@ impl Supervisor {
             return Vec::new();
         }
         let ready: Vec<bool> = polled.iter().map(|fd| !fd.revents().is_empty()).collect();
-        let event = fds.into_iter().zip(ready);
-        event
-            .filter_map(|((event, _), ready)| ready.then_some(event))
-            .collect()
+        let events = fds.into_iter().zip(ready);
+        let mut events =
+            Vec::from_iter(events.filter_map(|((event, _), ready)| ready.then_some(event)));
+        events.sort_by_key(|event| !matches!(event, Event::Daemon(_)));
+        events
     }
 
     /// Reaps exited children, including orphans. Returns the exit code if the supervised process is among
@@ -228,7 +228,8 @@ impl Supervisor {
         }
     }
 
-    fn finish(mut self, single_threaded: &SingleThreaded, code: i32) {
+    /// Releases everything except the clients, which may not have all output yet.
+    fn finish(mut self, single_threaded: &SingleThreaded, code: i32) -> Clients {
         let cpu_ns = self
             .container
             .as_ref()
@@ -254,6 +255,13 @@ impl Supervisor {
         for daemon in &self.daemons {
             let _ = wire::send(daemon, &Report::Exited(exit), &[]);
         }
+        let output = self
+            .container
+            .as_mut()
+            .map(|container| &mut container.output);
+        output.map_or_else(Clients::default, |output| {
+            std::mem::take(&mut output.clients)
+        })
     }
 
     /// Accepts a daemon connection, unless it is from another user or exceeds the limit.
@@ -275,24 +283,34 @@ impl Supervisor {
         }
     }
 
-    /// Handles a daemon's request or disconnection.
-    fn handle_request(&mut self, index: usize) {
-        let Some(daemon) = self.daemons.get(index) else {
-            return;
-        };
-        match wire::receive_packet(daemon, RecvFlags::DONTWAIT) {
-            Ok(Some(packet)) => match (packet.parse(), &mut self.container) {
-                (Ok(ShimRequest::CloseStdin), Some(container)) => container.stdin = None,
-                (Ok(ShimRequest::CloseStdin), None) => {}
-                (Err(_), _) => drop(self.daemons.remove(index)),
-            },
-            Err(Errno::AGAIN) => {}
-            Ok(None) | Err(_) => drop(self.daemons.remove(index)),
+    /// Handles a daemon's waiting requests, or its disconnection.
+    fn handle_requests(&mut self, index: usize) {
+        while let Some(daemon) = self.daemons.get(index) {
+            match wire::receive_packet(daemon, RecvFlags::DONTWAIT) {
+                Ok(Some(packet)) => {
+                    if let Some(container) = &mut self.container {
+                        container.handle(packet);
+                    }
+                }
+                Err(Errno::AGAIN | Errno::MSGSIZE) => return,
+                Ok(None) | Err(_) => return drop(self.daemons.remove(index)),
+            }
         }
     }
 }
 
 impl Container {
+    /// Ignores an unknown request: a daemon that is disconnected kills the container.
+    fn handle(&mut self, mut packet: Packet) {
+        match (packet.parse(), packet.fds.pop()) {
+            (Ok(ShimRequest::CloseStdin), _) => self.stdin = None,
+            (Ok(ShimRequest::Attach), Some(socket)) => {
+                self.output.clients.add(socket, SystemClock.now());
+            }
+            (Ok(ShimRequest::Attach), None) | (Err(_), _) => {}
+        }
+    }
+
     /// Kills the remaining processes and drains the output. Returns whether there was an OOM kill.
     fn clean_up(&mut self) -> bool {
         self.stdin = None;

@@ -36,8 +36,8 @@ const MAX_MESSAGE_BYTES: usize = 2 << 10;
 /// Maximum number of warnings, and of levels in an error's context chain.
 const MAX_MESSAGES: usize = 8;
 
-/// A request from the daemon to the launcher. It is sent with the shim's end of the control socket and, for
-/// an exec, a pidfd of the container's first process.
+/// A request from the daemon to the launcher. It is sent after the shim's end of the control socket, and before
+/// a container's gate or, for an exec, a pidfd of the container's first process.
 #[derive(Debug, Deserialize)]
 pub(crate) enum StartRequest {
     Start(Box<ContainerSpec>),
@@ -55,6 +55,8 @@ pub(crate) enum StartRequestRef<'a> {
 /// A message from a shim to the daemon.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Report {
+    /// A shim has the start request, or the launcher answers a ping.
+    Accepted,
     /// The command has been executed. Carries the pidfd, followed by the descriptors that `stdio` describes.
     Running {
         /// The shim's protocol version. `None` means 1.
@@ -64,6 +66,9 @@ pub(crate) enum Report {
         stdio: StdioFds,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         user: Option<UserIds>,
+        /// Whether the shim knows [`ShimRequest::Attach`]. Those of 0.4.0 and older would disconnect.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        attach: bool,
         warnings: Vec<String>,
     },
     /// The start failed and has been cleaned up.
@@ -113,6 +118,8 @@ impl StdioFds {
 pub(crate) enum ShimRequest {
     /// Close the write end of stdin.
     CloseStdin,
+    /// Send all further output to the socket that comes with this request.
+    Attach,
 }
 
 /// The serialized form of an [`Error`].
@@ -297,7 +304,8 @@ pub(crate) fn encode_request(request: &StartRequestRef<'_>) -> Result<OwnedFd> {
         rustix::fs::fcntl_add_seals(&fd, seals)?;
         Ok(fd)
     };
-    write().context(|| "encode the container spec")
+    let written = write().map_err(|error| error.with_kind(Kind::Unavailable));
+    written.context(|| "encode the container spec")
 }
 
 /// Reads a start request from a memfd.
