@@ -84,6 +84,25 @@ part_run() {
     ratio '200 runs back to back: orc / bare crun' '<= 0.8' orc-many crun-many
 }
 
+part_attach() {
+    mkdir $DISK/output
+    head -c 200000000 /dev/urandom >$DISK/output/random
+    head -c 150000000 /dev/urandom | base64 >$DISK/output/text
+    start_docker
+    local file driver
+    for case in random:json-file text:json-file random:none; do
+        IFS=: read -r file driver <<<"$case"
+        for _ in {1..3}; do
+            for engine in orc docker; do
+                alone "$engine-$case" bash -o pipefail -c \
+                    "$engine run --rm --log-driver $driver -v $DISK/output:/output busybox cat /output/$file | cmp - $DISK/output/$file"
+            done
+        done
+        ratio "200 MB of $file output into a pipe, with the log driver $driver: Docker / orc" '>= 1' "docker-$case" "orc-$case"
+    done
+    stop_docker
+}
+
 part_compose() {
     start_docker
     for _ in {1..3}; do

@@ -19,4 +19,4 @@ strip -o "$directory/stripped" "$orc"
 . benches/measure.sh
 figure 'size of the binary' "$(stat -c %s "$directory/stripped" | awk '{ printf "%.1f", $1 / 2^20 }')" MiB '<= 80' ''
 parts=${*:2}
-tests/compat/host.sh "$PWD/target/compat/root" "$directory" "${parts:-pull memory run compose scale cycles rebuild swarm spread}"
+tests/compat/host.sh "$PWD/target/compat/root" "$directory" "${parts:-pull memory run attach compose scale cycles rebuild swarm spread}"
