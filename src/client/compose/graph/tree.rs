@@ -1,11 +1,15 @@
 //! Renders a graph as a text tree: each service with its dependencies nested below it, then networks and
 //! volumes.
 //!
-//! A shared dependency is printed in full once and only by name after that.
+//! A shared dependency is printed in full once and only by name after that. A chain that is too deep continues at
+//! the left margin, so the output and the stack stay proportional to the graph.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::graph::model::{EdgeKind, Graph, NodeKind};
+
+/// The deepest level of indentation.
+const MAX_DEPTH: usize = 16;
 
 pub(crate) fn render(graph: &Graph) -> String {
     let dependencies: Vec<Vec<(usize, String)>> = dependency_lists(graph);
@@ -14,6 +18,7 @@ pub(crate) fn render(graph: &Graph) -> String {
         graph,
         dependencies,
         printed: BTreeSet::new(),
+        continued: VecDeque::new(),
         text: format!("{}\n", graph.project),
     };
     let roots: Vec<usize> = graph
@@ -23,6 +28,12 @@ pub(crate) fn render(graph: &Graph) -> String {
         .collect();
     for (position, index) in roots.iter().enumerate() {
         tree.write_service(*index, "", "", position + 1 == roots.len());
+    }
+    while let Some(index) = tree.continued.pop_front() {
+        if !tree.printed.contains(&index) {
+            tree.text += "continued\n";
+            tree.write_service(index, "", "", true);
+        }
     }
     for (kind, title) in [
         (NodeKind::Network, "networks"),
@@ -48,6 +59,8 @@ struct Tree<'a> {
     graph: &'a Graph,
     dependencies: Vec<Vec<(usize, String)>>,
     printed: BTreeSet<usize>,
+    /// The services that were too deep to be printed in full.
+    continued: VecDeque<usize>,
     text: String,
 }
 
@@ -59,6 +72,14 @@ impl Tree<'_> {
             "" => String::new(),
             condition => format!(" ({condition})"),
         };
+        if indent.chars().count() >= 4 * MAX_DEPTH
+            && !self.dependencies[index].is_empty()
+            && !self.printed.contains(&index)
+        {
+            self.text += &format!("{indent}{branch}{}{condition}  see below\n", node.name);
+            self.continued.push_back(index);
+            return;
+        }
         let already_printed = !self.printed.insert(index);
         let dependencies = match already_printed {
             true => Vec::new(),

@@ -159,6 +159,27 @@ fn labels_are_escaped() {
 }
 
 #[test]
+fn the_output_for_a_chain_grows_linearly() {
+    let chain = |count: usize| {
+        let links = (1..count).map(|index| {
+            format!(
+                "  s{index:04}: {{image: 'x:1', depends_on: [s{:04}]}}\n",
+                index - 1
+            )
+        });
+        project(&format!(
+            "services:\n  s0000: {{image: 'x:1'}}\n{}",
+            String::from_iter(links)
+        ))
+    };
+    let (short, long) = (chain(50), chain(500));
+    for format in [GraphFormat::Text, GraphFormat::Dot, GraphFormat::Mermaid] {
+        assert!(render(&long, format).len() < 12 * render(&short, format).len());
+    }
+    assert_eq!(render(&long, GraphFormat::Text).matches("x:1").count(), 500);
+}
+
+#[test]
 fn large_and_empty_projects() {
     let mut text = String::from("name: p\nservices:\n");
     for index in 0..300 {
