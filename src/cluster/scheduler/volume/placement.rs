@@ -6,7 +6,8 @@
 use std::borrow::Cow;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
-use orc_host::swarm::volumes::VolumeState;
+use orc_host::container::Mount;
+use orc_host::swarm::volumes::{VolumeState, local_volume};
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::Action;
@@ -92,7 +93,7 @@ pub fn constrain(cache: &Cache, pod: &Pod, pod_info: &mut PodInfo) -> Result<(),
     if let Some((path, node)) = paths::tie(cache, pod) {
         pod_info.volumes.push((path, vec![node.to_owned()]));
     }
-    if let Some(node) = claim_predecessor(cache, pod) {
+    if let Some(node) = claim_predecessor(cache, pod).or_else(|| path_predecessor(cache, pod)) {
         return Err(format!(
             "waiting for the previous task to release its volumes on node {node}"
         ));
@@ -146,6 +147,32 @@ fn claim_predecessor<'w>(cache: &'w Cache, pod: &'w Pod) -> Option<&'w str> {
             other.uid() != pod.uid() && is_stopping(cache, other) && replaces(cache, pod, other)
         })
         .filter_map(pods::node)
+        .find(|node| {
+            cache
+                .nodes
+                .get("", node)
+                .is_some_and(|node| NodeStatus::from_node(node).is_reachable())
+        })
+}
+
+/// The same for the data of a task that has no record: a path of its node, a network share or a plugin's volume.
+fn path_predecessor<'w>(cache: &'w Cache, pod: &'w Pod) -> Option<&'w str> {
+    // Kubernetes lets a pod start while its predecessor terminates, and a DaemonSet waits by itself.
+    orc_swarm::names::service_of(&pod.metadata)?;
+    pod.controller().filter(|owner| owner.kind != "DaemonSet")?;
+    let is_unrecorded = |mount: &Mount| {
+        matches!(mount, Mount::Volume { name, read_only: false, .. } if !name.is_empty())
+            && local_volume(mount).is_none()
+    };
+    if paths::written_path(pod).is_none() && !mounts::extras_mounts(pod).iter().any(is_unrecorded) {
+        return None;
+    }
+    let others = cache.pods.in_namespace(pod.namespace());
+    others
+        .filter(|other| {
+            other.uid() != pod.uid() && is_stopping(cache, other) && replaces(cache, pod, other)
+        })
+        .filter_map(|other| pods::node(other))
         .find(|node| {
             cache
                 .nodes
