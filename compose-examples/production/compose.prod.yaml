@@ -13,6 +13,8 @@ services:
     deploy:
       update_config: {order: start-first, failure_action: rollback}
       rollback_config: {order: start-first}
+    # Two versions may append to /data at once. Never list the data of a database here.
+    x-orc-concurrent: [/data]
     x-orc-route:
       host: ${DOMAIN:-shop.example.com}
       redirect_from: www.${DOMAIN:-shop.example.com}

@@ -266,6 +266,8 @@ transcripts! {
     drain: cluster;
     swarm_semantics: cluster;
     data: host, cluster;
+    writers: host, cluster;
+    postgres_updates: host, cluster;
     placement: cluster;
     published_files: cluster;
     first_cluster: host;

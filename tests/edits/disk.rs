@@ -18,12 +18,17 @@ use orc_host::swarm::volumes::{
 use orc_host::volume::project_files::{
     AttachRequest, DIRECTORY_LABEL, PathState, ProjectFiles, REBOUND_LABEL,
 };
+use orc_host::volume::writers::{PlaceUse, WriterQuery};
 use orc_host::volume::{LOCAL, VolumeSpec};
 use serde_json::Value;
 
+use crate::writers::Mounts;
+
 pub(crate) struct Disk {
     pub(crate) host: Arc<dyn Host>,
+    /// That of `shop`. Other projects are never deployed.
     pub(crate) record: Mutex<Value>,
+    pub(crate) mounts: Mounts,
     pub(crate) journal: Mutex<Value>,
 }
 
@@ -41,11 +46,14 @@ fn unused<T>() -> Result<T> {
 
 #[async_trait]
 impl Storage for Disk {
-    async fn history(&self, _: &Name) -> Result<Value> {
-        Ok(self.record.lock().expect("lock").clone())
+    async fn history(&self, project: &Name) -> Result<Value> {
+        let own = (project.as_str() == "shop").then(|| self.record.lock().expect("lock").clone());
+        Ok(own.unwrap_or_default())
     }
-    async fn set_history(&self, _: &Name, history: Value) -> Result<()> {
-        *self.record.lock().expect("lock") = history;
+    async fn set_history(&self, project: &Name, history: Value) -> Result<()> {
+        if project.as_str() == "shop" {
+            *self.record.lock().expect("lock") = history;
+        }
         Ok(())
     }
     async fn lock_project(&self, _: &Name) -> Result<Stream<bool>> {
@@ -83,6 +91,13 @@ impl ProjectFiles for Disk {
             identity: (path.metadata().map_or(0, |found| found.ino()), 0),
             ..PathState::default()
         })
+    }
+    async fn find_writers(&self, query: &WriterQuery) -> Result<Vec<PlaceUse>> {
+        let mut all = Vec::new();
+        for place in &query.places {
+            all.push(self.mounts.find(&*self.host, place).await);
+        }
+        Ok(all)
     }
     async fn seed_volume(&self, _: &str, _: Stream<Bytes>) -> Result<()> {
         unused()

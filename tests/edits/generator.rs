@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::model::{Data, Fault, Model, Service};
-use crate::{Command, ROWS, System};
+use crate::{Command, ROWS, STARTS_FIRST, System};
 
 const MAX_SERVICES: usize = 3;
 
@@ -12,6 +12,9 @@ const MAX_SERVICES: usize = 3;
 const POSTGRES: &str = "command: [sh, -ec, 'cd $$PGDATA; [ -e PG_VERSION ] || { initdb -N --wal-segsize 1; \
     echo \"create table rows (id serial, n int)\" | postgres --single -F; rm -r base/1 base/4; }; \
     exec postgres -F -k /tmp -c autovacuum=off']";
+
+/// Appends the row 0, which the model never has, if another version starts on the data before this one has stopped.
+const GUARDED: &str = r#"command: [sh, -c, "echo $$V >/data/owner; trap \"grep -qx $$V /data/owner || echo 0 >>/data/rows; exit\" TERM; sleep 9999 & wait"], init: true"#;
 
 pub(crate) struct Sequence<'s, S> {
     pub(crate) system: &'s mut S,
@@ -46,6 +49,9 @@ pub fn run<S: System>(system: &mut S, seed: u64, steps: u32) {
     while sequence.commands < steps {
         sequence.step();
         sequence.environment_step();
+        if sequence.counter.is_multiple_of(4) {
+            sequence.deploy_copy();
+        }
     }
     sequence.check(&Command::Down);
 }
@@ -162,6 +168,7 @@ impl<'s, S: System> Sequence<'s, S> {
                     self.model.checkout += 1;
                 }
                 self.directory = next;
+                self.deploy_copy();
                 self.release_all();
                 self.plan_hazard(&name);
             }
@@ -214,6 +221,43 @@ impl<'s, S: System> Sequence<'s, S> {
                 self.log
             );
         }
+    }
+
+    /// A running service must not start on its directory under another project name, even if that was just renamed.
+    fn deploy_copy(&mut self) {
+        let root = self.system.root();
+        let found = self.model.running.iter().find_map(|(name, service)| {
+            let path = match service.data? {
+                data @ Data::Absolute(_) => data.source(&root),
+                data @ Data::Relative(_) if self.renames => {
+                    format!("{}/{}", self.directory, data.name())
+                }
+                _ => return None,
+            };
+            (service.fault == Fault::None).then_some((name, path))
+        });
+        let Some((name, path)) = found else {
+            return;
+        };
+        let file = format!(
+            "name: copy\nservices: {{{name}: {{image: 'example/busybox:1', command: sleep 9999, volumes: ['{path}:/data']}}}}\n"
+        );
+        let (has_succeeded, output) =
+            self.system
+                .execute(&format!("{root}/copy"), &file, &Command::UpCopy);
+        assert!(
+            !has_succeeded && output.contains("of project shop"),
+            "{}\n{file}{output}\n{path} would have two writers",
+            self.log
+        );
+    }
+
+    /// Every other version of a service with data does.
+    fn starts_first(&self, service: &Service) -> bool {
+        service.version % 2 == 1
+            && service.fault == Fault::None
+            && service.data.is_some()
+            && self.backup_settings.is_none()
     }
 
     /// Whatever came before, an edit that hides a service's data without naming other data must be announced.
@@ -299,8 +343,9 @@ impl<'s, S: System> Sequence<'s, S> {
             !file.contains_key(name) && (old.port.is_some() || old.network == 1)
         });
         let can_scale = file[&name].port.is_none() && file[&name].data != Some(Data::Database);
+        let is_alone = self.starts_first(&file[&name]);
         let remove_orphans = is_in_the_way || self.below(2) == 0;
-        let scale = (can_scale && self.below(4) == 0).then_some((name, 2));
+        let scale = (can_scale && self.below(4) == 0 && !is_alone).then_some((name, 2));
         self.check(&Command::Up {
             service,
             remove_orphans,
@@ -363,6 +408,8 @@ impl<'s, S: System> Sequence<'s, S> {
                 "command: 'true'"
             } else if is_database {
                 POSTGRES
+            } else if self.starts_first(service) {
+                GUARDED
             } else {
                 "command: sleep 9999, init: true"
             };
@@ -374,6 +421,12 @@ impl<'s, S: System> Sequence<'s, S> {
                 // The row must never reach the original.
                 let hook = format!("{ROWS}; rows | grep -q . && append 0").replace('$', "$$");
                 text += &format!(", x-orc-backup: {{verify: {hook:?}}}");
+            }
+            if self.starts_first(service) {
+                let order = "{order: start-first, monitor: 1ms}";
+                text += &format!(
+                    ", labels: [{STARTS_FIRST}], deploy: {{update_config: {order}, rollback_config: {order}}}"
+                );
             }
             if service.fault == Fault::RolledBack {
                 text += ", deploy: {update_config: {failure_action: rollback}}";

@@ -2,6 +2,7 @@
 //! and real directories.
 
 mod disk;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::FutureExt as _;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Error, Result, Time};
 use orc_compose::load::{LoadOptions, load};
@@ -80,6 +82,7 @@ impl Daemon {
         let disk = Arc::new(Disk {
             host: host.clone(),
             record: Mutex::default(),
+            mounts: Default::default(),
             journal: Mutex::default(),
         });
         let mut cluster = FakeCluster::new(Arc::new(SystemClock));
@@ -193,6 +196,7 @@ impl Daemon {
                     .map(drop)
                     .map_err(|failure| failure.error.expect("nothing interrupts it"))
             }
+            Command::UpCopy => deploy(waiting).await,
             Command::Rollback { .. } => rollback::roll_back(context, None, waiting).await.map(drop),
             Command::Plan => {
                 let (plan, ..) = up::preview(context, Up::default(), false).await?;
@@ -302,6 +306,16 @@ impl Daemon {
         Ok(())
     }
 
+    /// Panics if a directory has two writers.
+    fn check_writers(&self, file: &str, command: &Command) {
+        let check = self.disk.mounts.check(&*self.host, &self.cluster);
+        let violation = tokio::task::unconstrained(check).now_or_never();
+        let violation = violation.expect("the fakes answer at once");
+        if let Some(text) = violation.expect("read the mounts") {
+            panic!("{file}{command:?}\n{text}");
+        }
+    }
+
     /// The service, the spec and the published port of all that runs on either target.
     async fn replicas(&self) -> Result<Vec<(String, ContainerSpec, Option<u16>)>> {
         let mut all = Vec::new();
@@ -394,10 +408,16 @@ impl System for Daemon {
     }
 
     fn execute(&mut self, directory: &str, file: &str, command: &Command) -> (bool, String) {
-        let command = Box::pin(self.run(directory.as_ref(), file, command));
+        let mut running = Box::pin(self.run(directory.as_ref(), file, command));
+        // An update waits for each new container, which is when the old one may still run.
+        let checked = std::future::poll_fn(|context| {
+            let state = running.as_mut().poll(context);
+            self.check_writers(file, command);
+            state
+        });
         let (result, notes) = self
             .runtime
-            .block_on(orc_terminal::out::collect_notes(command));
+            .block_on(orc_terminal::out::collect_notes(checked));
         (
             result.is_ok(),
             notes
@@ -409,8 +429,14 @@ impl System for Daemon {
     }
 
     fn observe(&mut self, row: u32) -> BTreeMap<String, Seen> {
+        let observed = async {
+            let seen = self.read_and_append(row).await;
+            // The directories exist only now.
+            self.disk.mounts.check(&*self.host, &self.cluster).await?;
+            seen
+        };
         self.runtime
-            .block_on(self.read_and_append(row))
+            .block_on(observed)
             .expect("observe the project")
     }
 }

@@ -1,6 +1,7 @@
 //! Generates sequences of edits to the project `shop` and of commands on it, and checks a [`System`] against a model.
 //!
 //! The model uses none of orc's code. It says which version of each service runs, and which rows that must see.
+//! No directory may have two writers at any moment, except for the replicas of a scaled service.
 
 pub mod data;
 mod generator;
@@ -22,6 +23,9 @@ pub const ROWS: &str = "if [ -n \"$PGDATA\" ]; then \
         rows() { [ ! -e /data/rows ] || cat /data/rows; }; \
         append() { [ ! -d /data ] || echo $1 >>/data/rows; }; \
     fi";
+
+/// The label of a service with data that asks for `start-first`, and has one replica.
+pub const STARTS_FIRST: &str = "starts-first";
 
 #[derive(Debug, Clone)]
 pub enum Command {
@@ -50,6 +54,8 @@ pub enum Command {
         service: String,
         row: u32,
     },
+    /// `up` of the project `copy`, which must fail.
+    UpCopy,
     /// Changes nothing, and prints the warnings of `up`.
     Plan,
     Down,

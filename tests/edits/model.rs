@@ -123,7 +123,7 @@ impl Model {
             // A one-off container has no database server.
             Command::Run { service, .. } if self.file[service].data == Some(Data::Database) => {}
             Command::Run { service, row } => self.append(service, *row),
-            Command::UnconfirmedDown => return false,
+            Command::UnconfirmedDown | Command::UpCopy => return false,
             Command::Down => self.running.clear(),
             Command::Plan | Command::Prune | Command::LoseNode => {}
         }

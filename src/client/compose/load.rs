@@ -15,6 +15,7 @@ pub(crate) mod effective;
 pub(crate) mod environment;
 pub mod environments;
 pub(crate) mod extends;
+pub(crate) mod extension_keys;
 pub(crate) mod extensions;
 pub mod files;
 pub(crate) mod interpolate;
@@ -107,6 +108,8 @@ pub struct LoadOptions {
     pub no_env_resolution: bool,
     /// Entries of `environment` without a value stay unset, because the file was resolved before.
     pub keep_unset: bool,
+    /// The file is that of a revision or a backup, where nobody can correct an `x-orc-*` key that has no effect.
+    pub was_deployed: bool,
     /// Fetches remote Compose files. If `None`, they are rejected.
     pub remotes: Option<Arc<dyn RemoteFetcher>>,
     /// `--compatibility`: use `_` as the separator in container and image names, like docker-compose v1.
@@ -151,7 +154,7 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
     let mut has_environments = location.environment.is_some();
     let mut definitions = Definitions::default();
     for (file, documents) in location.files.iter().zip(&mut documents) {
-        has_environments |= definitions.take(file, documents)?;
+        has_environments |= definitions.take(file, documents, !options.was_deployed)?;
     }
     let names = documents.iter().flatten();
     let names = names.filter_map(|document| document.get("name")?.scalar());
@@ -226,7 +229,8 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
     let diagnostics = &mut reader.context.diagnostics;
     if !(options.no_interpolate || options.no_normalize) {
         findings.extend(values::check(&tree, options.defer_checks, diagnostics)?);
-        extensions::check(&tree, &selection.enabled, diagnostics, &mut reader.warnings)?;
+        let (enabled, warnings) = (&selection.enabled, &mut reader.warnings);
+        extensions::check(&tree, enabled, options.was_deployed, diagnostics, warnings)?;
     }
     validate::check_definitions(&tree, diagnostics)?;
     if !options.no_consistency {
@@ -467,6 +471,7 @@ fn new_reader<'a>(options: &'a LoadOptions, files: &'a dyn Files) -> Reader<'a> 
     reader.decryption.is_optional = options.allow_encrypted;
     reader.decryption.consent = &options.sops_consent;
     reader.decryption.skips_variables = options.skip_encrypted_variables;
+    reader.context.was_deployed = options.was_deployed;
     reader.keep_unset = options.keep_unset;
     reader.stack_syntax = options.stack_syntax;
     reader.resolve_paths = !options.no_path_resolution;

@@ -35,6 +35,7 @@ pub(crate) mod stepless;
 mod summary;
 mod up;
 mod update;
+pub mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -55,8 +56,6 @@ use crate::provider::invocation::Invocation;
 use crate::provider::metadata::Verb;
 use crate::state::config_hash::SharedConfig;
 use crate::state::observe::{Observed, with_observed_services};
-
-pub use claims::orphan_conflict;
 
 /// The command to plan.
 #[derive(Debug, Clone, PartialEq)]

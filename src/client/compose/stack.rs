@@ -26,3 +26,4 @@ pub mod sidecars;
 pub mod sources;
 pub mod steps;
 pub mod volumes;
+pub mod writers;

@@ -6,3 +6,4 @@ pub(crate) mod journal;
 pub mod outdated;
 pub(crate) mod paths;
 pub(crate) mod standby;
+pub(crate) mod writers;

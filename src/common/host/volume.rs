@@ -5,6 +5,7 @@ pub mod csi;
 pub(crate) mod driver;
 pub mod project_files;
 pub mod snapshot;
+pub mod writers;
 
 use std::collections::BTreeMap;
 

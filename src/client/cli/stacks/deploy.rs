@@ -120,6 +120,7 @@ impl Deploy {
             });
         }
         if as_docker {
+            project.as_docker = true;
             restart_on_any_exit(&mut project);
         }
         let prune = match (self.prune, as_docker) {

@@ -42,6 +42,14 @@ pub(crate) fn assemble(
         &ROOT,
     );
     services_mut(&mut tree).for_each(apply_service_defaults);
+    if let Some(span) = reader.context.included_backup.take()
+        && !reader.context.was_deployed
+        && tree.get(BACKUP).is_none()
+    {
+        let text = format!("misplaced key `{BACKUP}`: it belongs in the including file");
+        let errors = &mut reader.context.diagnostics;
+        errors.report(&FieldPath::ROOT, &span, text)?;
+    }
     Ok(tree)
 }
 
@@ -96,6 +104,9 @@ fn apply_includes(
         let depth = include_stack.len();
         match load_include(reader, item, file_set, include_stack, &field_path) {
             Ok(tree) => {
+                if let Some(node) = tree.get(BACKUP) {
+                    reader.context.included_backup = Some(node.span.clone());
+                }
                 for key in [BACKUP, ENVIRONMENTS] {
                     let Some(node) = tree.get(key) else { continue };
                     reader.warnings.insert(FieldPath::ROOT.message(

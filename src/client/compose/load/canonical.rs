@@ -10,7 +10,6 @@ use orc_base::{Kind, Result, spelling, units, words};
 use orc_notation::git::is_remote_context;
 
 use crate::load::context::LoadContext;
-use crate::load::extensions;
 use crate::spec::{BareName, Field, PathResolver, Shape, find, is_extension};
 use crate::spec::{command, short};
 use crate::yaml::node::{Entry, FieldPath, Map, MergeMode, Node, Span, Value};
@@ -282,9 +281,7 @@ impl Canonicalizer<'_> {
                     entry.node =
                         self.apply_nested(entry.node, &field.shape, &field_path.key(&key))?;
                 }
-                None if is_extension(&key) => self
-                    .warnings
-                    .extend(extensions::unknown_key_warning(&key, &entry, field_path)),
+                None if is_extension(&key) => {}
                 None => {
                     let error = unknown_key_error(&key, &entry, fields, field_path);
                     self.context.diagnostics.add(&entry.key, error)?;

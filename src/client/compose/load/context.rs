@@ -6,6 +6,7 @@ use orc_base::Error;
 
 use crate::load::budget::Budget;
 use crate::load::diagnostics::Diagnostics;
+use crate::yaml::node::Span;
 
 /// The size budget and the errors collected so far.
 #[derive(Debug, Default)]
@@ -15,6 +16,10 @@ pub(crate) struct LoadContext {
     /// Whether an `include` or `extends` failed to load. If so, an undefined name is not necessarily an
     /// error.
     pub(crate) is_incomplete: bool,
+    /// See `LoadOptions::was_deployed`.
+    pub(crate) was_deployed: bool,
+    /// The top-level `x-orc-backup` of an included file.
+    pub(crate) included_backup: Option<Span>,
 }
 
 /// What one load may decrypt, and what it could not.

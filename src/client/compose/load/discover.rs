@@ -100,7 +100,7 @@ pub(crate) fn definitions(
     reader.decryption.skips_variables = false;
     let (mut definitions, mut others) = (Definitions::default(), Vec::new());
     for file in &base.files {
-        if !definitions.take(file, &mut reader.parse_file(file, true)?)? {
+        if !definitions.take(file, &mut reader.parse_file(file, true)?, false)? {
             others.push(file.clone());
         }
     }

@@ -38,8 +38,14 @@ fn mapping(node: &Node, field_path: &FieldPath<'_>) -> Result<Map> {
 }
 
 impl Definitions {
-    /// Removes the definitions from the documents of `file`, and returns whether there were any.
-    pub(crate) fn take(&mut self, file: &Path, documents: &mut [Node]) -> Result<bool> {
+    /// Removes the definitions from the documents of `file`, and returns whether there were any. With
+    /// `checks_keys`, an `x-orc-*` key in them is an error.
+    pub(crate) fn take(
+        &mut self,
+        file: &Path,
+        documents: &mut [Node],
+        checks_keys: bool,
+    ) -> Result<bool> {
         let (section, mut has_any) = (FieldPath::ROOT.key(ENVIRONMENTS), false);
         for all in documents
             .iter_mut()
@@ -52,6 +58,10 @@ impl Definitions {
                 for (key, entry) in mapping(&entry.node, &field_path)? {
                     if ENVIRONMENT.names().contains(&key.as_str()) {
                         keys.insert(key, (file.to_owned(), entry.node));
+                    } else if let Some(text) =
+                        super::extension_keys::mistake(&key, None).filter(|_| checks_keys)
+                    {
+                        return Err(field_path.error(&entry.key, text));
                     } else if !key.starts_with("x-") {
                         let text = format!(
                             "unknown key `{key}`: {}",

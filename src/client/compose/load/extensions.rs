@@ -13,11 +13,11 @@ use crate::model::outdated::{OUTDATED, OutdatedSettings};
 use crate::model::protection::{self, BACKUP, BackupHooks, BackupSettings, STANDBY, STORAGE};
 use crate::model::schedule::ScheduleSettings;
 use crate::output::render::json;
-use crate::spec::extensions::{self as table, EXTENSIONS, Place};
+use crate::spec::extensions as table;
 use crate::yaml::node::{Entry, FieldPath, Map, Node, Span};
 
-const PREFIX: &str = "x-orc-";
 const AUTOSCALE: &str = "x-orc-autoscale";
+const CONCURRENT: &str = "x-orc-concurrent";
 pub(crate) const ENVIRONMENTS: &str = "x-orc-environments";
 const IDENTITY: &str = "x-orc-identity";
 const LINT: &str = "x-orc-lint";
@@ -39,49 +39,6 @@ const RESPONSE_HEADERS: [&str; 9] = [
     "x-frame-options",
     "x-robots-tag",
 ];
-
-fn place_of(parent: &FieldPath<'_>) -> Option<Place> {
-    let text = parent.to_string();
-    let is_source = matches!(text.split_once('.'), Some(("secrets" | "configs", _)));
-    [
-        (Place::Top, parent.is_root()),
-        (Place::Service, parent.is_service()),
-        (Place::Volume, parent.is_volume()),
-        (Place::SecretOrConfig, is_source),
-    ]
-    .into_iter()
-    .find_map(|(place, is_there)| is_there.then_some(place))
-}
-
-/// Returns a warning for a key that looks like an orc extension but has no effect under `parent`.
-pub(crate) fn unknown_key_warning(
-    key: &str,
-    entry: &Entry,
-    parent: &FieldPath<'_>,
-) -> Option<String> {
-    if !key.replace('_', "-").starts_with(PREFIX) {
-        return None;
-    }
-    let forms = EXTENSIONS.iter().filter(|(_, known)| known.name == key);
-    let places = Vec::from_iter(forms.map(|(place, _)| *place));
-    if place_of(parent).is_some_and(|place| places.contains(&place)) {
-        return None;
-    }
-    let hint = match places.first() {
-        Some(Place::Top) => "it belongs at the top level".to_owned(),
-        Some(Place::Service) => "it belongs directly under a service".to_owned(),
-        Some(Place::Volume) => "it belongs under an entry of the top-level `volumes`".to_owned(),
-        Some(Place::SecretOrConfig) => {
-            "it belongs under an entry of the top-level `secrets` or `configs`".to_owned()
-        }
-        None => {
-            let mut names = Vec::from_iter(EXTENSIONS.iter().map(|(_, known)| known.name));
-            names.dedup();
-            suggestion(key, &names)
-        }
-    };
-    Some(parent.message(&entry.key, format!("`{key}` is ignored: {hint}")))
-}
 
 fn check_shared_paths(value: &serde_json::Value) -> Result<()> {
     let is_absolute =
@@ -108,15 +65,17 @@ pub(crate) fn suggestion(word: &str, known: &[&str]) -> String {
 pub(crate) fn check(
     tree: &Node,
     enabled: &BTreeSet<String>,
+    was_deployed: bool,
     errors: &mut Diagnostics,
     warnings: &mut BTreeSet<String>,
 ) -> Result<()> {
     let mut checker = Checker {
         tree,
+        was_deployed,
         errors,
         warnings,
     };
-    checker.check_lint(tree, &FieldPath::ROOT);
+    checker.check_lint(tree, &FieldPath::ROOT)?;
     checker.check_value(tree, &FieldPath::ROOT, BACKUP, BackupSettings::parse)?;
     checker.check_value(tree, &FieldPath::ROOT, OUTDATED, OutdatedSettings::parse)?;
     for (name, entry) in entries(tree.get("volumes")) {
@@ -133,6 +92,7 @@ pub(crate) fn check(
 
 struct Checker<'a> {
     tree: &'a Node,
+    was_deployed: bool,
     errors: &'a mut Diagnostics,
     warnings: &'a mut BTreeSet<String>,
 }
@@ -148,9 +108,10 @@ fn entries(node: Option<&Node>) -> impl Iterator<Item = (&String, &Entry)> {
 
 impl Checker<'_> {
     fn check_service(&mut self, service: &Node, field_path: &FieldPath<'_>) -> Result<()> {
-        self.check_lint(service, field_path);
+        self.check_lint(service, field_path)?;
         self.check_value(service, field_path, BACKUP, BackupHooks::parse)?;
         self.check_value(service, field_path, SHARED, check_shared_paths)?;
+        self.check_concurrent(service, &field_path.key(CONCURRENT))?;
         if let Some(node) = value(service, &[ROUTE]) {
             let field_path = field_path.key(ROUTE);
             match node.list() {
@@ -267,14 +228,38 @@ impl Checker<'_> {
     }
 
     /// Checks only the keys. `compose lint` checks the rule names.
-    fn check_lint(&mut self, parent: &Node, field_path: &FieldPath<'_>) {
-        for (key, entry) in entries(parent.get(LINT)).filter(|(key, _)| *key != "ignore") {
-            self.warn(
-                &field_path.key(LINT),
-                &entry.key,
-                format!("`{key}` is ignored: did you mean `ignore`?"),
-            );
+    fn check_lint(&mut self, parent: &Node, field_path: &FieldPath<'_>) -> Result<()> {
+        if !self.was_deployed {
+            self.check_keys(parent.get(LINT), &field_path.key(LINT), &["ignore"])?;
         }
+        Ok(())
+    }
+
+    /// A path need not be among the service's `volumes`, since the image can declare a volume too.
+    fn check_concurrent(&mut self, service: &Node, field_path: &FieldPath<'_>) -> Result<()> {
+        const EXPECTED: &str = "expected a list of paths in the container, such as [/uploads]";
+        let Some(node) = value(service, &[CONCURRENT]) else {
+            return Ok(());
+        };
+        let Some(items) = node.list() else {
+            return self.error(node, field_path, EXPECTED);
+        };
+        let mounts = service.get("volumes").and_then(Node::list);
+        for item in items {
+            let path = item.text().unwrap_or_default();
+            let mount_with = |key| {
+                let mut mounts = mounts.into_iter().flatten();
+                mounts.find(|mount| mount.get(key).and_then(Node::text) == Some(path))
+            };
+            let target = mount_with("source").and_then(|mount| mount.get("target")?.text());
+            if let Some(target) = target.filter(|_| mount_with("target").is_none()) {
+                let text = format!("`{path}` is the source of a mount: did you mean `{target}`?");
+                self.errors.report(field_path, &item.span, text)?;
+            } else if !path.starts_with('/') {
+                self.errors.report(field_path, &item.span, EXPECTED)?;
+            }
+        }
+        Ok(())
     }
 
     fn check_route(&mut self, node: &Node, field_path: &FieldPath<'_>) -> Result<()> {

@@ -176,6 +176,9 @@ impl<'a> Reader<'a> {
         if !matches!(document.value, Value::Map(_)) {
             return Err(FieldPath::ROOT.error(&document.span, "top-level object must be a mapping"));
         }
+        if !self.context.was_deployed {
+            super::extension_keys::check(&document, &mut self.context.diagnostics)?;
+        }
         self.remote_sources.record_interpolated_variables(&document);
         if self.interpolate {
             let mut interpolation = Interpolation::new(variables);

@@ -23,6 +23,9 @@ pub struct Service {
     /// Autoscaler settings, used on a cluster.
     #[serde(rename = "x-orc-autoscale")]
     pub autoscale: Option<serde_json::Value>,
+    /// The targets of the mounts that several copies of the service may write at once.
+    #[serde(rename = "x-orc-concurrent")]
+    pub concurrent: Option<Vec<String>>,
     /// Requests a SPIFFE certificate.
     #[serde(rename = "x-orc-identity")]
     pub identity: Option<serde_json::Value>,
@@ -300,6 +303,12 @@ impl Service {
             Some(image) => image.clone(),
             None => format!("{project}{}{}", self.separator(), self.name),
         }
+    }
+
+    /// Whether `x-orc-concurrent` lists the mount at this path of the container.
+    pub fn is_concurrent(&self, target: &str) -> bool {
+        let mut listed = self.concurrent.iter().flatten();
+        listed.any(|path| std::path::Path::new(path) == std::path::Path::new(target))
     }
 
     /// Returns the services whose namespaces or volumes this one uses.

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orc_base::{Error, Result};
 use orc_host::container::Mount;
 use orc_host::network::{PortBinding, Protocol};
 use orc_host::swarm::ServiceSpec;
@@ -48,7 +47,7 @@ pub(crate) fn of_bind_volume(options: &BTreeMap<String, String>) -> Option<Claim
 }
 
 /// The source of `claim`, if it and `other` are different but overlapping parts of a directory or volume.
-fn overlap<'c>(claim: &'c Claim, other: &Claim) -> Option<&'c DataSource> {
+pub(super) fn nested<'c>(claim: &'c Claim, other: &Claim) -> Option<&'c DataSource> {
     let (Claim::Data(source, part), Claim::Data(other_source, other_part)) = (claim, other) else {
         return None;
     };
@@ -65,7 +64,7 @@ fn overlap<'c>(claim: &'c Claim, other: &Claim) -> Option<&'c DataSource> {
     (is_nested && claim != other).then_some(source)
 }
 
-fn data(mount: &Mount) -> Option<Claim> {
+pub(super) fn data(mount: &Mount) -> Option<Claim> {
     match mount {
         Mount::Bind {
             source,
@@ -85,6 +84,20 @@ fn data(mount: &Mount) -> Option<Claim> {
     }
 }
 
+/// With the directory of a volume that binds one.
+pub(super) fn of_mount(mount: &Mount) -> impl Iterator<Item = Claim> {
+    let directory = match mount {
+        Mount::Volume {
+            options,
+            subpath: None,
+            read_only: false,
+            ..
+        } => of_bind_volume(options),
+        _ => None,
+    };
+    data(mount).into_iter().chain(directory)
+}
+
 pub(crate) fn of_container(mounts: &[Mount], ports: &[PortBinding]) -> Claims {
     let ports = ports
         .iter()
@@ -97,81 +110,42 @@ pub(crate) fn of_service(spec: &ServiceSpec) -> Claims {
         .ports
         .iter()
         .filter_map(|port| Some(Claim::Port(port.published?, port.protocol)));
-    let directories = spec.mounts().filter_map(|mount| match mount {
-        Mount::Volume {
-            options,
-            subpath: None,
-            read_only: false,
-            ..
-        } => of_bind_volume(options),
-        _ => None,
-    });
-    spec.mounts()
-        .filter_map(data)
-        .chain(directories)
-        .chain(ports)
-        .collect()
+    spec.mounts().flat_map(of_mount).chain(ports).collect()
 }
 
-/// The services that must stop before each of `wanted` starts. Fails if one would write to an orphan's data: after a
-/// rename, that is the same database twice.
+/// What each of `wanted` does not hold yet.
+pub(super) fn new_claims<'c>(
+    running: &BTreeMap<&str, (Fate, Claims)>,
+    wanted: &'c BTreeMap<&str, Claims>,
+) -> Vec<(&'c str, &'c Claim)> {
+    let mut all = Vec::new();
+    for (service, claims) in wanted {
+        let held = running.get(service).map(|(_, held)| held);
+        let new = claims
+            .iter()
+            .filter(|claim| held.is_none_or(|held| !held.contains(claim)));
+        all.extend(new.map(|claim| (*service, claim)));
+    }
+    all
+}
+
+/// The services that must stop before each of `wanted` starts.
 pub(crate) fn predecessors(
     running: &BTreeMap<&str, (Fate, Claims)>,
     wanted: &BTreeMap<&str, Claims>,
-    warnings: &mut Vec<String>,
-) -> Result<BTreeMap<String, BTreeSet<String>>> {
+) -> BTreeMap<String, BTreeSet<String>> {
     let mut all: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (service, claims) in wanted {
-        let is_new = |claim: &&Claim| {
-            running
-                .get(service)
-                .is_none_or(|(_, held)| !held.contains(claim))
-        };
-        // Through a link or a renamed directory, two paths can be the same.
-        let is_path = |claim: &Claim| matches!(claim, Claim::Data(DataSource::Path(_), _));
-        if claims.iter().filter(is_new).any(is_path) {
-            let removed = running
-                .iter()
-                .filter(|(_, (fate, held))| *fate == Fate::Removed && held.iter().any(is_path));
-            all.insert(
-                (*service).to_owned(),
-                removed.map(|(name, _)| (*name).to_owned()).collect(),
-            );
-        }
-        for claim in claims.iter().filter(is_new) {
-            // Often the outer one is only a checkout that is mounted for its code.
-            for (holder, (_, held)) in running
-                .iter()
-                .filter(|(_, (fate, _))| matches!(fate, Fate::Orphaned | Fate::Tolerated))
+    for (service, claim) in new_claims(running, wanted) {
+        for (holder, (fate, held)) in running {
+            if matches!(fate, Fate::Ends | Fate::Removed)
+                && held.contains(claim)
+                && wanted.get(holder).is_none_or(|kept| !kept.contains(claim))
             {
-                warnings.extend(held.iter().find_map(|other| overlap(claim, other)).map(|source| format!("service {service} writes to {source}, which overlaps the data of the orphan {holder}: `--remove-orphans` stops that first")));
-            }
-            for (holder, (fate, _)) in running.iter().filter(|(_, (_, held))| held.contains(claim))
-            {
-                match (fate, claim) {
-                    (Fate::Orphaned, Claim::Data(source, _)) => {
-                        return Err(orphan_conflict(service, source, holder));
-                    }
-                    (Fate::Tolerated, Claim::Data(source, _)) => warnings.push(format!(
-                        "service {service} writes to {source}, and so does the orphan {holder} whenever it runs"
-                    )),
-                    (Fate::Ends | Fate::Removed, _)
-                        if wanted.get(holder).is_none_or(|kept| !kept.contains(claim)) =>
-                    {
-                        all.entry((*service).to_owned())
-                            .or_default()
-                            .insert((*holder).to_owned());
-                    }
-                    _ => {}
-                }
+                all.entry(service.to_owned())
+                    .or_default()
+                    .insert((*holder).to_owned());
             }
         }
     }
-    Ok(all)
-}
-
-pub fn orphan_conflict(service: &str, source: &DataSource, holder: &str) -> Error {
-    Error::conflict(format!(
-        "service {service} would write to {source} together with {holder}, which is still running but no longer in the Compose file: add `--remove-orphans`"
-    ))
+    all
 }

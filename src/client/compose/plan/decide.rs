@@ -10,6 +10,7 @@ use orc_base::Result;
 use crate::model::Project;
 use crate::plan::claims::{self, Claim, Claims, Fate};
 use crate::plan::observation::{Activity, Observation, Resource, Workload};
+use crate::plan::writers::{self, Overlap, Usage};
 use crate::plan::{Plan, Recreate, Up, graph, orphans, preflight, rolling};
 
 /// What becomes of a workload whose service is deployed.
@@ -38,6 +39,8 @@ pub(crate) struct Decisions {
     pub(crate) recreated: BTreeSet<Resource>,
     /// The services that must stop before each service starts.
     pub(crate) predecessors: BTreeMap<String, BTreeSet<String>>,
+    /// The services whose running version must stop before their next one starts.
+    pub(crate) overlaps: BTreeMap<String, Overlap>,
     /// The dependencies with which each service restarts.
     restarts_with: BTreeMap<String, Vec<String>>,
 }
@@ -109,11 +112,10 @@ pub(crate) fn decide(
         .desired
         .iter()
         .map(|(name, desired)| (*name, desired.claims.clone()));
-    decisions.predecessors = claims::predecessors(
-        &rules.holders(),
-        &wanted.chain(found.one_off.clone()).collect(),
-        &mut plan.warnings,
-    )?;
+    let holders = rules.holders();
+    decisions.predecessors =
+        claims::predecessors(&holders, &wanted.chain(found.one_off.clone()).collect());
+    decisions.overlaps = rules.check_writers(&holders, plan)?;
     if options.swarm_semantics {
         // `service rollback` would return to the stopped version.
         decisions.predecessors.clear();
@@ -164,6 +166,42 @@ impl Rules<'_> {
                     .map_or(Verdict::UpToDate, Verdict::Outdated),
             },
         )
+    }
+
+    /// Applies the rule of [`writers`].
+    fn check_writers(
+        &self,
+        holders: &BTreeMap<&str, (Fate, Claims)>,
+        plan: &mut Plan,
+    ) -> Result<BTreeMap<String, Overlap>> {
+        let found = self.found;
+        let guarded = found
+            .desired
+            .iter()
+            .map(|(name, desired)| (*name, &desired.claims - &desired.writes.concurrent));
+        let guarded = guarded.chain(found.one_off.clone()).collect();
+        writers::check_orphans(holders, &guarded, plan)?;
+        let running = || {
+            let services = found.workloads.iter().filter(|one| one.is_service());
+            services.filter(|one| one.activity == Activity::Up)
+        };
+        let starts = |usage: &&Usage| {
+            let name = usage.workload.as_str();
+            let mut own = running().filter(|one| one.service == name).peekable();
+            let desired = found.desired.get(name);
+            self.options.start
+                && desired.is_some_and(|desired| !desired.claims.is_empty())
+                && (own.peek().is_none() || own.any(|one| self.fate(one) == Fate::Ends))
+        };
+        writers::check_projects(self.project, found.usages.iter().filter(starts))?;
+        let overlaps = running().filter_map(|workload| {
+            // On a cluster the order is a part of the spec, and so cannot depend on what runs.
+            let held = holders.get(workload.service).filter(|_| found.is_one_host);
+            let writes = &found.desired.get(workload.service)?.writes;
+            let overlap = writes.overlap(workload.name, held.map(|(_, held)| held))?;
+            Some((workload.service.to_owned(), overlap))
+        });
+        Ok(overlaps.collect())
     }
 
     /// Recreating a resource must not leave one of its users stopped.
@@ -261,6 +299,11 @@ impl Rules<'_> {
                     .filter(|claim| !is_superseded || matches!(claim, Claim::Port(..)))
                     .cloned(),
             );
+        }
+        for (service, claim) in writers::aliases(self.found.usages, &self.project.name) {
+            if let Some((_, held)) = all.get_mut(service) {
+                held.insert(claim);
+            }
         }
         all
     }

@@ -12,6 +12,7 @@ use crate::model::service::Service;
 use crate::plan::claims::{Claim, Claims};
 use crate::plan::compare::{divergence, is_done, is_up};
 use crate::plan::observation::{Activity, Desired, Observation, Resource, Role, Workload};
+use crate::plan::writers::{Writes, mounts_on_host};
 use crate::plan::{Plan, Up, claims, orphans, resources};
 use crate::record::data::DataSource;
 use crate::state::labels;
@@ -72,6 +73,8 @@ pub(super) fn observe<'a>(
             );
         }
         add_directories(&mut workload.claims, project, observed);
+        let anonymous = anonymous_volumes(container, observed);
+        workload.claims.extend(anonymous.map(|(_, claim)| claim));
         if let Some(service) = project.service(workload.service)
             && workload.is_service()
             && scope.contains(&service.name)
@@ -96,24 +99,54 @@ pub(super) fn observe<'a>(
             .collect(),
         workloads,
         changed,
+        usages: &observed.usages,
     }
 }
 
 /// Creating a container reports the errors.
 fn wanted(project: &Project, observed: &Observed, service: &Service) -> Claims {
-    let lenders = service
-        .volumes_from
-        .iter()
-        .filter_map(|text| project.service(text.trim_end_matches(":rw")));
-    let mounts = lenders
-        .chain([service])
-        .flat_map(|service| lower::mounts::mounts(project, service).unwrap_or_default());
     let mut claims = claims::of_container(
-        &Vec::from_iter(mounts),
+        &mounts_on_host(project, service),
         &lower::ports::bindings(service).unwrap_or_default(),
     );
     add_directories(&mut claims, project, observed);
     claims
+}
+
+/// Those that the container can write to, by their path in it.
+fn anonymous_volumes<'c>(
+    container: &'c Container,
+    observed: &Observed,
+) -> impl Iterator<Item = (&'c String, Claim)> {
+    container.mounts.iter().filter_map(|mount| {
+        let volume = observed.volumes.get(mount.name.as_ref()?)?;
+        let claim = Claim::Data(DataSource::Volume(volume.name.clone()), None);
+        (volume.anonymous && !mount.read_only).then_some((&mount.target, claim))
+    })
+}
+
+fn writes(project: &Project, observed: &Observed, service: &Service, options: &Up) -> Writes {
+    let (mut writes, name) = (Writes::default(), &service.name);
+    let mounts = mounts_on_host(project, service);
+    let is_shared = options.replicas_of(service) > 1;
+    for mount in &mounts {
+        writes.add(project, &observed.usages, name, mount, is_shared);
+    }
+    add_directories(&mut writes.concurrent, project, observed);
+    // Each replacement takes over the anonymous volumes of its replica, unless the file now names a source.
+    let is_kept = |target: &String| {
+        let mut named = service.volumes.iter().filter(|new| {
+            new.kind != "volume" || new.source.as_ref().is_some_and(|key| !key.is_empty())
+        });
+        !options.renew_anonymous_volumes && named.all(|new| new.target != *target)
+    };
+    for container in observed.service_containers(name) {
+        let carried = anonymous_volumes(container, observed)
+            .filter(|(target, _)| is_kept(target) && !service.is_concurrent(target));
+        let carried = carried.map(|(target, claim)| (target.clone(), claim));
+        writes.exclusive.extend(carried);
+    }
+    writes
 }
 
 /// A volume can be a bind of a directory that others mount directly.
@@ -154,6 +187,7 @@ fn desired<'a>(
         .map(|(name, dependency)| (name.as_str(), dependency.restart));
     Desired {
         claims,
+        writes: writes(project, observed, service, options),
         after: after.collect(),
     }
 }

@@ -7,6 +7,7 @@ use orc_base::{Error, Time};
 
 use crate::plan::Up;
 use crate::plan::claims::Claims;
+use crate::plan::writers::{Usage, Writes};
 
 pub(crate) const NETWORK_CHANGED: &str = "network changed";
 pub(crate) const VOLUME_CHANGED: &str = "volume changed";
@@ -21,10 +22,13 @@ pub(crate) struct Observation<'a> {
     pub(crate) workloads: Vec<Workload<'a>>,
     /// The networks and volumes of `desired` that exist with other settings.
     pub(crate) changed: BTreeSet<Resource>,
+    /// Who writes to the data of `desired`.
+    pub(crate) usages: &'a [Usage],
 }
 
 pub(crate) struct Desired<'a> {
     pub(crate) claims: Claims,
+    pub(crate) writes: Writes,
     /// The services that are deployed before it, and whether it restarts with each.
     pub(crate) after: BTreeMap<&'a str, bool>,
 }

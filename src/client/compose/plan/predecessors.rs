@@ -9,6 +9,14 @@ impl Planner<'_> {
     /// Returns the steps after which the predecessors of a service have stopped. They stop once it is `ready` to start.
     pub(super) fn stop_predecessors(&mut self, service: &Service, ready: &[usize]) -> Vec<usize> {
         let mut steps = Vec::new();
+        // The only replica also waits for those that are no longer wanted, such as an unfinished canary.
+        if self.decisions.overlaps.contains_key(&service.name)
+            && self.replicas.get(&service.name) == Some(&1)
+            && let containers @ [_, _, ..] = &self.observed.service_containers(&service.name)[..]
+        {
+            let removals = containers.iter().map(|old| self.removals.get(&old.name));
+            steps.extend(removals.flatten());
+        }
         for name in self
             .decisions
             .predecessors

@@ -79,6 +79,13 @@ impl<'a> Planner<'a> {
             ));
             strategy.start_first = false;
         }
+        if strategy.start_first
+            && replaced().any(is_up)
+            && let Some(overlap) = self.decisions.overlaps.get(&service.name)
+        {
+            overlap.stop_first(self.project, service, self.options.rollback, &mut self.plan)?;
+            strategy.start_first = false;
+        }
         let previous_hash = replaced()
             .filter_map(|old| label(old, labels::CONFIG_HASH))
             .find(|hash| !config_hash::matches(service, self.observed, hash))

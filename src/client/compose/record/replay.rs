@@ -73,6 +73,7 @@ impl Revision {
             working_dir: self.working_dir.clone(),
             defer_checks: true,
             keep_unset: true,
+            was_deployed: true,
             allow_encrypted: true,
             skip_encrypted_variables: true,
             // A service may have run without its dependencies.

@@ -180,7 +180,7 @@ const LINT: Key = key(
 
 /// Sorted by name. A key may have another form in each place.
 #[rustfmt::skip]
-pub(crate) const EXTENSIONS: [(Place, Key); 15] = [
+pub(crate) const EXTENSIONS: [(Place, Key); 16] = [
     (Place::Service, key("x-orc-autoscale", Object(&[
         key("min", Number, "The fewest replicas."),
         key("max", Number, "The most replicas."),
@@ -218,6 +218,7 @@ pub(crate) const EXTENSIONS: [(Place, Key); 15] = [
         key("timeout", Duration, "The limit for each command. The default is `1h`."),
     ]), "Commands that run in the service's containers. A string runs in `/bin/sh`.")),
     (Place::Volume, key("x-orc-backup", Bool, "With `false`, backups leave the volume out.")),
+    (Place::Service, key("x-orc-concurrent", TEXTS, "The mounts that two copies of the service may write at once, such as uploads, by their path in the container.")),
     (Place::Top, key("x-orc-environments", Map(&ENVIRONMENT), "What `--env-name` selects.")),
     (Place::Service, key("x-orc-identity", Either(&[Bool, Object(&[
         key("lifetime", Duration, "From `10s` to the default, `24h`."),

@@ -14,12 +14,13 @@ use crate::stack::compare::{difference, keep_live_settings};
 use crate::stack::model::Stack;
 use crate::stack::resources::{changed_volumes, keep_volume_options};
 use crate::stack::steps::{deployed_after, started_spec};
+use crate::stack::writers;
 use crate::state::deployed::{Deployed, is_stopped};
 
 /// Observes the cluster for the deployment of `services`. Also returns their specs, with what the files do not decide.
 pub(super) fn observe<'a>(
     project: &'a Project,
-    stack: &Stack,
+    stack: &'a Stack,
     services: &[&'a ServiceSpec],
     deployed: &'a Deployed,
     options: &Up,
@@ -33,6 +34,14 @@ pub(super) fn observe<'a>(
         let (key, mut spec) = (deployed.key(&service.name), (*service).clone());
         for volume in volumes.difference(&options.renew_volumes) {
             keep_volume_options(&mut spec, deployed, volume);
+        }
+        let mut writes = writers::writes(project, &stack.usages, &spec);
+        // Unlike `docker compose`, `docker stack deploy` follows the order of the file.
+        if project.as_docker && options.swarm_semantics {
+            writes.exclusive.clear();
+        }
+        if !writes.exclusive.is_empty() {
+            writers::stop_first(&mut spec);
         }
         if let Some(existing) = deployed
             .workloads()
@@ -57,6 +66,7 @@ pub(super) fn observe<'a>(
             key,
             Desired {
                 claims: claims::of_service(&spec),
+                writes,
                 after: deployed_after(project, deployed, key)?,
             },
         );
@@ -97,6 +107,7 @@ pub(super) fn observe<'a>(
         one_off: None,
         desired,
         workloads: workloads.collect(),
+        usages: &stack.usages,
         changed: volumes
             .into_iter()
             .map(Resource::Volume)

@@ -111,6 +111,14 @@ fn plan_with(
     Ok(release.steps.plan)
 }
 
+fn has_same_task(current: &ServiceSpec, spec: &ServiceSpec) -> bool {
+    let with_current_task = ServiceSpec {
+        task: current.task.clone(),
+        ..spec.clone()
+    };
+    difference(&with_current_task, spec).is_none()
+}
+
 struct Release<'a> {
     steps: ClusterPlanner<'a>,
     options: &'a Up,
@@ -245,6 +253,7 @@ impl Release<'_> {
                 // The name is free once the other service has dropped this sidecar.
                 after.extend(self.steps.last_change(deployed.key(main)));
             } else if existing.spec.mode.as_str() == spec.mode.as_str() || options.swarm_semantics {
+                self.check_overlap(key, &spec, existing)?;
                 self.plan_update(key, spec, existing, after);
                 return Ok(());
             } else {
@@ -259,6 +268,30 @@ impl Release<'_> {
         };
         self.steps
             .change(key, ClusterAction::Create(spec), cause, after);
+        Ok(())
+    }
+
+    /// The spec already has the order that its data needs. This reports it if running tasks are replaced.
+    fn check_overlap(&mut self, key: &str, spec: &ServiceSpec, existing: &Service) -> Result<()> {
+        let project = self.steps.project;
+        let (Some(overlap), Some(service)) =
+            (self.decisions.overlaps.get(key), project.service(key))
+        else {
+            return Ok(());
+        };
+        let replaces = match self.decisions.verdicts.get(&spec.name) {
+            Some(Verdict::Forced(_)) => true,
+            Some(Verdict::Outdated(_)) => !has_same_task(&started_spec(&existing.spec), spec),
+            _ => false,
+        };
+        if replaces && self.options.start && !self.stopped.contains_key(key) {
+            overlap.stop_first(
+                project,
+                service,
+                self.options.rollback,
+                &mut self.steps.plan,
+            )?;
+        }
         Ok(())
     }
 
@@ -285,14 +318,7 @@ impl Release<'_> {
             };
         }
         let changed = difference(&current, &spec);
-        let same_task = difference(
-            &ServiceSpec {
-                task: current.task.clone(),
-                ..spec.clone()
-            },
-            &spec,
-        )
-        .is_none();
+        let same_task = has_same_task(&current, &spec);
         let restart = if let Some(cause) = interruption {
             Some(cause.to_owned())
         } else if let Some(Verdict::Forced(cause)) = verdict {
@@ -344,7 +370,11 @@ impl Release<'_> {
             .as_ref()
             .is_some_and(|previous| difference(previous, &spec).is_none());
         let roll_back = ClusterAction::RollBack(spec.name.clone());
+        // `RollBack` follows the order of the deployed spec, which may have allowed an overlap.
+        let would_overlap = self.decisions.overlaps.contains_key(key)
+            && current.rollback.as_ref().is_some_and(|old| old.start_first);
         if is_previous
+            && !would_overlap
             && (options.rollback || has_canary(existing))
             && options.start
             && !spec.mode.is_job()

@@ -346,8 +346,7 @@ fn replicas_by_task(replicas: &[Replica], mode: ServiceMode) -> BTreeMap<String,
     }
 }
 
-/// Forces `stop-first` where a single host would, because two containers of the service cannot run there
-/// together. Its volumes must not get a second writer just because a cluster could run both.
+/// Forces `stop-first` where a single host would, for a service that occupies ports of its node.
 pub fn force_stop_first_on_conflict(project: &Project, stack: &mut Stack) {
     let mut changed = BTreeSet::new();
     for spec in &mut stack.services {
@@ -355,40 +354,26 @@ pub fn force_stop_first_on_conflict(project: &Project, stack: &mut Stack) {
             .name
             .strip_prefix(&format!("{}_", project.name))
             .and_then(|name| project.service(name));
-        let writes = spec.mounts().any(|mount| {
-            matches!(
-                mount,
-                Mount::Volume {
-                    read_only: false,
-                    ..
-                }
-            )
-        });
-        let purpose = if writes && spec.mode == ServiceMode::Replicated(1) {
-            "its volumes have one writer"
-        } else if spec
+        let has_node_ports = spec
             .ports
             .iter()
             .any(|port| port.on_host && port.published.is_some())
-            || spec.task.container.network_mode == orc_host::container::NetworkMode::Host
-        {
-            "its ports are free"
-        } else {
-            continue;
-        };
+            || spec.task.container.network_mode == orc_host::container::NetworkMode::Host;
         if let Some(service) = service
+            && has_node_ports
             && spec.is_compose()
             && let Some(reason) = start_first_conflict(project, service, 1, 1)
         {
             for policy in spec.update.iter_mut().chain(&mut spec.rollback) {
                 if std::mem::take(&mut policy.start_first) {
-                    changed.insert((&service.name, purpose, reason.clone()));
+                    changed.insert((&service.name, reason.clone()));
                 }
             }
         }
     }
-    for (service, purpose, reason) in changed {
-        let text = format!("using stop-first so that {purpose}, as on one host, where {reason}");
+    for (service, reason) in changed {
+        let text =
+            format!("using stop-first so that its ports are free, as on one host, where {reason}");
         stack.warn(service, "deploy.update_config.order", &text);
     }
 }

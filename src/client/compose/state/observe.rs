@@ -39,6 +39,8 @@ pub struct Observed {
     pub inherited_volumes: Replicas,
     /// The project's data, if the command has already read its record.
     pub data: Option<crate::record::data::Inventory>,
+    /// Who writes to the data of the project's services, if the command has asked.
+    pub usages: Vec<crate::plan::writers::Usage>,
     /// When the snapshot was taken.
     pub observed_at: Time,
     image_index: BTreeMap<String, usize>,
@@ -77,6 +79,7 @@ impl Observed {
             routes: BTreeMap::new(),
             inherited_volumes: Replicas::new(),
             data: None,
+            usages: Vec::new(),
             observed_at: Time::EPOCH,
             image_index: index,
         }

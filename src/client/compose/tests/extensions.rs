@@ -18,7 +18,7 @@ use crate::spec::extensions::{EXTENSIONS, Key, Kind, Place, ROUTE};
 const HEADER: &str = "\
 # orc's Compose keys
 
-These keys add what the Compose Specification lacks. Docker Compose ignores them, so the file still works there. A misspelled or misplaced `x-orc-*` key gets a warning.
+These keys add what the Compose Specification lacks. Docker Compose ignores them, so the file still works there. A misspelled or misplaced `x-orc-*` key is an error.
 Variables are interpolated in all values, but not in keys. The [production example](../../compose-examples/production) uses them together.
 
 For completion and checks in an editor with the YAML language server, copy the [JSON Schema](compose.schema.json) to your project, and start the Compose file with this line:
@@ -42,6 +42,7 @@ fn guide(key: &Key) -> &'static str {
     match key.name.trim_start_matches("x-orc-") {
         "autoscale" => "../guides/projects.md#autoscaling",
         "backup" => "../guides/backups.md",
+        "concurrent" => "../guides/releases.md#one-writer",
         "environments" => "../guides/compose.md#environments",
         "identity" => "../guides/identity.md",
         "lint" => "compose.md#lint-rules",

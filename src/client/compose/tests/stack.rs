@@ -56,7 +56,7 @@ fn contents(text: &str) -> Contents {
     all
 }
 
-fn stack(text: &str) -> orc_base::Result<Stack> {
+pub(super) fn stack(text: &str) -> orc_base::Result<Stack> {
     let images = BTreeMap::from([("built".to_owned(), "demo-built:1a2b".to_owned())]);
     let given = LowerInputs {
         semantics: crate::stack::model::Semantics::Swarm,
@@ -197,13 +197,13 @@ impl Observer for EventRecorder {
     }
 }
 
-async fn cluster() -> FakeCluster {
+pub(super) async fn cluster() -> FakeCluster {
     let cluster = FakeCluster::new(Arc::new(SystemClock));
     cluster.init(&InitSpec::default()).await.unwrap();
     cluster
 }
 
-async fn events(cluster: &FakeCluster, plan: &Plan) -> Vec<String> {
+pub(super) async fn events(cluster: &FakeCluster, plan: &Plan) -> Vec<String> {
     let (recorder, host) = (
         EventRecorder::default(),
         FakeHost::new(Arc::new(SystemClock)),

@@ -338,17 +338,6 @@ impl<'a> FieldPath<'a> {
         }
     }
 
-    /// Whether the path is `services.NAME`.
-    pub(crate) fn is_service(&self) -> bool {
-        self.parent
-            .is_some_and(|parent| parent.to_string() == "services")
-    }
-
-    pub(crate) fn is_volume(&self) -> bool {
-        self.parent
-            .is_some_and(|parent| parent.to_string() == "volumes")
-    }
-
     pub(crate) fn is_root(&self) -> bool {
         matches!(self.segment, Segment::Root)
     }

@@ -563,6 +563,7 @@ impl Restore {
             environment: environment(),
             working_dir: self.directory.clone(),
             defer_checks: true,
+            was_deployed: true,
             // The files may not have been written yet.
             allow_encrypted: true,
             skip_encrypted_variables: true,

@@ -36,14 +36,14 @@ pub async fn run(
         ..Default::default()
     };
     let (project, transfer) =
-        crate::files::prepare_for_host(context, &up, &context.observe().await?).await?;
+        crate::files::prepare_for_host(context, &up, &context.observe().await?, true).await?;
     out::warnings(&transfer.warnings);
     let context = &context.with_project(&project);
     let slug = slug();
     let plan = async || {
         one_off(
             context.project,
-            &context.observe().await?,
+            &transfer.complete(&context.observe().await?),
             service,
             options,
             &slug,

@@ -7,14 +7,13 @@ use std::path::Path;
 
 use orc_base::{Error, Result};
 use orc_compose::model::service::Service;
-use orc_compose::plan::{Recreate, Up, orphan_conflict};
+use orc_compose::plan::{Recreate, Up};
 use orc_compose::record::Location;
 use orc_compose::record::data::{Change, DataMount, DataSource, Inventory, is_shared};
 use orc_compose::stack::position::locate;
 use orc_compose::state::observe::Observed;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::is_data_path;
-use orc_host::volume::project_files::PathKind;
 use orc_terminal::out;
 
 use crate::data::outdated::{self, OVERRIDE_HINT};
@@ -141,27 +140,13 @@ pub(crate) async fn check(
                 ),
                 (Change::Kept, _) if is_scoped && is_other_checkout => Some("which a kubeconfig cannot mount from this checkout: deploy through the daemon's socket".to_owned()),
 (Change::Kept, DataSource::Path(_)) if is_on_other_host => Some("where the project last ran without the cluster: run the command there".to_owned()),
-(Change::Kept, DataSource::Path(path)) => {
+                (Change::Kept, DataSource::Path(path)) => {
                     // An unchanged service must not wait for another node.
-let node = mount.nodes.first().filter(|node| !exists || node.is_empty());
-let (Some(new), Some(node)) = (new, node) else {
-                        continue;
-                    };
-                    let Some(old) = inspect(context, node, path).await else {
-                        continue;
-                    };
-                    let is_orphans = !exists && data.existing.contains(&mount.service)
-                        && !up.remove_orphans
-                        && !up.remove.contains(&mount.service);
-                    if new == path { warnings.extend(paths::loss(data, mount, &old).map(located)); } else if is_orphans
-                        && old.writer.is_some()
-                        && inspect(context, node, new).await.is_some_and(|new| {
-                            old.kind == PathKind::Missing && new.kind.has_content()
-                                || new.identity == old.identity
-                        })
+                    let node = mount.nodes.first().filter(|node| !exists || node.is_empty());
+                    if let Some(node) = node.filter(|_| new == Some(path))
+                        && let Some(old) = inspect(context, node, path).await
                     {
-                        // The planner compares only the names of paths.
-                        errors.push(orphan_conflict(name, &mount.source, &mount.service));
+                        warnings.extend(paths::loss(data, mount, &old).map(located));
                     }
                     continue;
                 }

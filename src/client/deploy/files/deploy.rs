@@ -5,14 +5,14 @@ use std::borrow::Cow;
 use orc_base::{Kind, Result, os};
 use orc_compose::model::Project;
 use orc_compose::model::develop::WatchAction;
-use orc_compose::plan::{Goal, Up};
+use orc_compose::plan::{self, Goal, Up};
 use orc_compose::state::observe::Observed;
 use orc_compose::watch::rule::Rule;
 use orc_host::swarm::LocalState;
 use orc_host::volume::project_files::AttachRequest;
 use orc_terminal::out;
 
-use crate::data::{guard, inventory};
+use crate::data::{guard, inventory, writers};
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::state::RecordedState;
 use crate::files::cleanup::move_to_local_node;
@@ -28,19 +28,19 @@ pub(crate) async fn prepare_for_host<'p>(
     context: &ProjectContext<'p>,
     up: &Up,
     observed: &Observed,
+    is_one_off: bool,
 ) -> Result<(Cow<'p, Project>, Transfer)> {
     let data = inventory::read(context, observed).await?;
     guard::check_new_volumes(context, up, observed).await?;
     let mut warnings = guard::check(context, up, &data, observed).await?;
     let (connection, dry_run) = (context.connection, context.options.dry_run);
     if context.project.relative_binds.is_empty() && !secrets::has_files(context.project) {
-        return Ok((
-            Cow::Borrowed(context.project),
-            Transfer {
-                warnings,
-                ..Transfer::default()
-            },
-        ));
+        let mut transfer = Transfer {
+            warnings,
+            ..Transfer::default()
+        };
+        transfer.usages = writers::on_host(context, observed, &transfer).await?;
+        return Ok((Cow::Borrowed(context.project), transfer));
     }
     if !dry_run && !up.allow_empty_volumes {
         fetch_from_cluster(context).await?;
@@ -48,7 +48,17 @@ pub(crate) async fn prepare_for_host<'p>(
     let mut project = context.project.clone();
     let mut transfer = prepare(connection, &mut project, up, &data, Location::Host).await?;
     transfer.warnings.append(&mut warnings);
+    transfer.usages =
+        writers::on_host(&context.with_project(&project), observed, &transfer).await?;
     if !dry_run {
+        // What the planner refuses must not leave a volume behind, or pointed at another checkout.
+        if !is_one_off && !transfer.volumes.is_empty() {
+            plan::plan(
+                &project,
+                &transfer.complete(observed),
+                &Goal::Up(up.clone()),
+            )?;
+        }
         transfer.upload(connection).await?;
         transfer.create_volumes(connection).await?;
     }

@@ -130,6 +130,11 @@ impl Replacements {
                     mount.source.clone().unwrap_or_default(),
                     replacement.version.clone(),
                 ]);
+                // A part of the directory may get a mount of its own.
+                if service.is_concurrent(&bind.target) {
+                    let listed = new.concurrent.get_or_insert_default();
+                    listed.push(mount.target.clone());
+                }
                 new.volumes.retain(|other| other.target != mount.target);
                 new.volumes.push(mount);
             }

@@ -10,13 +10,13 @@ use orc_compose::model::service::Service;
 use orc_compose::plan::{Recreate, Up};
 use orc_compose::record::Spec;
 use orc_compose::record::data::{DataSource, Inventory, is_shared, overlaps};
-use orc_compose::stack::compare::difference;
 use orc_compose::stack::job::Job;
 use orc_compose::stack::model::Stack;
 use orc_compose::stack::position::locate;
 use orc_compose::stack::sidecars;
 use orc_compose::stack::steps::started_spec;
 use orc_compose::stack::volumes::containers;
+use orc_compose::stack::writers::is_same_but_for_order;
 use orc_compose::state::deployed::Deployed;
 use orc_host::container::Mount;
 use orc_host::swarm::volumes::VolumeState;
@@ -470,7 +470,7 @@ impl Ties {
                 if up.recreate_of(&key) != Recreate::Force
                     && !up.allow_empty_volumes
                     && current == service.spec
-                    && difference(&current, &untied).is_none()
+                    && is_same_but_for_order(&current, &untied)
                 {
                     *spec = untied;
                     let writes = |mount: &Mount| matches!(mount, Mount::Bind { source, read_only: false, .. } if is_data_path(source));

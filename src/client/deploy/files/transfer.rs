@@ -1,5 +1,6 @@
 //! Executes the uploads and volume placements that [`crate::files::prepare`] planned.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use futures_util::TryStreamExt;
 use orc_archive::pipe::blocking;
 use orc_archive::project::Source;
 use orc_base::{Context, Error, Kind, Result};
+use orc_compose::state::observe::Observed;
 use orc_host::Host;
 use orc_host::image::{ImportSource, ImportTar};
 use orc_host::image_owner::FILES_COMMENT;
@@ -30,6 +32,8 @@ pub struct Transfer {
     pub warnings: Vec<String>,
     /// The copies that the services mount.
     pub(crate) sent: orc_compose::record::SentFiles,
+    /// On a host, who writes to the data that the services mount.
+    pub(crate) usages: Vec<orc_compose::plan::writers::Usage>,
     pub(super) cluster: bool,
     pub(super) images: BTreeMap<String, Source>,
     /// The images of directories that running containers may be writing to.
@@ -50,6 +54,23 @@ pub(super) struct Placement {
 }
 
 impl Transfer {
+    /// The path that a volume is going to bind on a node.
+    pub(crate) fn bound_path(&self, volume: &str, node: &str) -> Option<&std::path::Path> {
+        let mut all = self.volumes.iter();
+        let placement = all.find(|one| one.name == volume && one.node == node)?;
+        placement.attach.path.as_deref()
+    }
+
+    /// `observed`, with the writers of the project's data.
+    pub(crate) fn complete<'o>(&self, observed: &'o Observed) -> Cow<'o, Observed> {
+        let mut observed = Cow::Borrowed(observed);
+        let mut known = self.usages.iter();
+        if known.any(|usage| usage.is_special || !usage.writers.is_empty()) {
+            observed.to_mut().usages.clone_from(&self.usages);
+        }
+        observed
+    }
+
     /// Sends the read-only files that the server does not have yet.
     pub async fn upload(&self, connection: &dyn Connection) -> Result<()> {
         for (name, source) in &self.images {

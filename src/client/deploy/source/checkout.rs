@@ -123,7 +123,7 @@ impl<'a> Checkout<'a> {
     }
 
     /// Loads the project as `orc up` in its directory would, but with only the source's variables.
-    pub fn load(&self, commit: &str) -> Result<Loaded> {
+    pub fn load(&self, commit: &str, was_deployed: bool) -> Result<Loaded> {
         let Job {
             source, secrets, ..
         } = self.job;
@@ -161,6 +161,7 @@ impl<'a> Checkout<'a> {
             environment,
             working_dir: directory,
             defer_checks: true,
+            was_deployed,
             ..LoadOptions::default()
         };
         let mut loaded = load::load_from(&options, self)?;

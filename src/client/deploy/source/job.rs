@@ -91,7 +91,7 @@ async fn probe(
     let fetched = fetch(checkout, cache).await?;
     let commit = fetched.commit.as_deref().unwrap_or_default();
     switch(checkout, cache, commit).await?;
-    let mut loaded = checkout.load(commit)?;
+    let mut loaded = checkout.load(commit, false)?;
     loaded
         .warnings
         .retain(|warning| warning.contains(UNSET_VARIABLE));

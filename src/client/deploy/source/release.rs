@@ -165,9 +165,9 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         result
     }
 
-    pub(super) async fn load(&self, commit: &str) -> Result<Project> {
+    pub(super) async fn load(&self, commit: &str, was_deployed: bool) -> Result<Project> {
         (self.switch)(commit).await?;
-        let loaded = self.checkout.load(commit)?;
+        let loaded = self.checkout.load(commit, was_deployed)?;
         out::warnings(&loaded.warnings);
         Ok(loaded.project)
     }
@@ -194,7 +194,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
                     last.status != Status::Blocked || last.commit.as_deref() == Some(commit)
                 }));
         out::note(&format!("Deploying commit {commit}"));
-        let project = self.load(commit).await?;
+        let project = self.load(commit, false).await?;
         let (mut context, name) = (self.context.with_project(&project), &project.name);
         let blocked = |message: String| {
             out::note(&format!("The commit {}", escape::line(&message)));

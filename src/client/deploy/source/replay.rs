@@ -33,7 +33,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             .commits(revision)
             .filter(|_| is_in_checkout(&revision.working_dir))
         {
-            match self.load(commit).await {
+            match self.load(commit, true).await {
                 Ok(project) => return Ok(project),
                 Err(error) if needs_own => {
                     return Err(error.within(format!("read the secrets of commit {commit:.12}")));
@@ -46,7 +46,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         let mut project = self.context.project.clone();
         project.working_dir.clone_from(&revision.working_dir);
         // A user deployed it, and has probably given the source the same variables.
-        if let Ok(failed) = self.checkout.load("") {
+        if let Ok(failed) = self.checkout.load("", true) {
             (project.environment, project.selected) =
                 (failed.project.environment, failed.project.selected);
         }

@@ -16,7 +16,9 @@ use orc_host::swarm::{LocalState, Service, ServiceSpec};
 use orc_terminal::out;
 use orc_terminal::progress::Progress;
 
+use crate::data::writers;
 use crate::deploy::execute::{ProjectContext, with_ticks};
+use crate::files::Transfer;
 use crate::scoped::refusal;
 use crate::stack::images::{self, Resolve};
 use crate::stack::services::{deployed, execute};
@@ -74,6 +76,11 @@ pub async fn deploy_stack(
     let mut stack = desired_stack(context, request, &before.services).await?;
     out::warnings(&std::mem::take(&mut stack.warnings));
     out::warnings(&unmounted(&stack, &before));
+    if !project.as_docker {
+        let transfer = &Transfer::default();
+        let usages = writers::on_cluster(context, &up, &stack.services, &before, transfer);
+        stack.usages = Box::pin(usages).await?;
+    }
     provision(context, request, &mut stack, &before.services).await?;
     execute(
         connection,

@@ -7,12 +7,12 @@ use orc_base::Result;
 use orc_compose::converge::NoopObserver;
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Action, Goal, Plan, PullPolicy, Recreate, Up};
-use orc_compose::stack::compare::difference;
 use orc_compose::stack::job::Job;
 use orc_compose::stack::model::{Semantics, Stack};
 use orc_compose::stack::service::restarts_by_default;
 use orc_compose::stack::sidecars::with_sidecars;
 use orc_compose::stack::steps::started_spec;
+use orc_compose::stack::writers::is_same_but_for_order;
 use orc_compose::stack::{objects, release};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::Observed;
@@ -25,7 +25,7 @@ use orc_notation::reference;
 use orc_terminal::out;
 use orc_terminal::progress::Mode;
 
-use crate::data::{guard, inventory};
+use crate::data::{guard, inventory, writers};
 use crate::deploy::execute::ProjectContext;
 use crate::files;
 use crate::scoped::check::without_builds;
@@ -263,6 +263,8 @@ pub(crate) async fn prepare(
     )
     .await?;
     ties.finish(&mut stack, &deployed, up);
+    let usages = writers::on_cluster(context, up, &stack.services, &deployed, &transfer);
+    stack.usages = Box::pin(usages).await?;
     check::check_surroundings(context, up, &stack, &deployed).await?;
     if !dry_run {
         // What the planner refuses must not leave a volume moved or pointed at another checkout.
@@ -346,7 +348,7 @@ async fn keep_unchanged(
             mode: spec.mode,
             ..started_spec(&running.spec)
         };
-        if difference(&rescaled, &spec).is_some() || was_converted_incorrectly(&spec, desired) {
+        if !is_same_but_for_order(&rescaled, &spec) || was_converted_incorrectly(&spec, desired) {
             continue;
         }
         let image = context

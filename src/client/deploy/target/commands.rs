@@ -9,7 +9,7 @@ use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{BuildPolicy, Down, Goal, Restart, Start, Up};
 use orc_terminal::{out, status};
 
-use crate::data::journal;
+use crate::data::{journal, writers};
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::lock::ProjectLock;
 use crate::deploy::state::RecordedState;
@@ -155,7 +155,13 @@ pub async fn change_state(
         journal::check_start(context, false).await?;
         crate::data::paths::warn_before_start(context, services).await;
     }
-    let plan = context.apply(goal, verb).await?;
+    let observed = context.observe().await?;
+    let plan = context.plan_from(goal, &observed).await?;
+    if matches!(goal, Goal::Start(_) | Goal::Restart(_)) {
+        Box::pin(writers::check_start(context, &observed, &plan)).await?;
+    }
+    context.execute(&plan, verb).await?;
+    context.finish(goal).await?;
     if plan.is_empty() && matches!(goal, Goal::Kill(_)) && context.options.events.as_docker {
         status::line("No container to kill");
     }

@@ -86,8 +86,8 @@ impl Target for HostTarget {
             return plan::plan(context.project, observed, goal);
         };
         check_identities(context).await?;
-        let (project, transfer) = files::prepare_for_host(context, up, observed).await?;
-        let mut plan = plan::plan(&project, observed, goal)?;
+        let (project, transfer) = files::prepare_for_host(context, up, observed, false).await?;
+        let mut plan = plan::plan(&project, &transfer.complete(observed), goal)?;
         plan.warnings.extend(transfer.warnings);
         plan.sent = transfer.sent;
         Ok(plan)
@@ -99,8 +99,8 @@ impl Target for HostTarget {
         up: &Up,
         observed: &Observed,
     ) -> Result<Plan> {
-        let (project, transfer) = files::prepare_for_host(context, up, observed).await?;
-        let mut plan = plan::preview(&project, observed, up)?;
+        let (project, transfer) = files::prepare_for_host(context, up, observed, false).await?;
+        let mut plan = plan::preview(&project, &transfer.complete(observed), up)?;
         plan.warnings.extend(transfer.warnings);
         Ok(plan)
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::container::{ContainerSpec, Mount};
 use crate::stream::{Bytes, Stream};
+use crate::volume::writers::{PlaceUse, WriterQuery};
 
 /// `orc.local/files/PROJECT:FINGERPRINT` is the image of one file or directory.
 pub const FILES_IMAGE: &str = "orc.local/files/";
@@ -122,6 +123,9 @@ pub struct AttachRequest {
 pub trait ProjectFiles: Send + Sync {
     /// Follows symbolic links.
     async fn inspect_path(&self, path: PathBuf, fingerprint: bool) -> Result<PathState>;
+
+    /// For each place of the query, the containers that can write to the same device and inode.
+    async fn find_writers(&self, query: &WriterQuery) -> Result<Vec<PlaceUse>>;
 
     /// Atomically creates a volume from a tar archive. Fails with `Conflict` if the volume already has data.
     async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()>;

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use orc_base::Result;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::{AttachRequest, PathState, ProjectFiles};
+use orc_host::volume::writers::{PlaceUse, WriterQuery};
 
 use crate::client::Client;
 use crate::client::connection::ConnectionPool;
@@ -36,6 +37,10 @@ impl Peer for NodeFiles {
 impl ProjectFiles for Client {
     async fn inspect_path(&self, path: PathBuf, fingerprint: bool) -> Result<PathState> {
         NodeFiles::local(self).inspect_path(path, fingerprint).await
+    }
+
+    async fn find_writers(&self, query: &WriterQuery) -> Result<Vec<PlaceUse>> {
+        NodeFiles::local(self).find_writers(query).await
     }
 
     async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()> {

@@ -11,6 +11,7 @@ use orc_host::ingress::{
 };
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::{AttachRequest, PathState, ProjectFiles};
+use orc_host::volume::writers::{PlaceUse, WriterQuery};
 use serde_json::Value;
 
 use crate::client::Client;
@@ -103,6 +104,9 @@ endpoints! {
 
     POST "/orc/v1/project-files/inspect" (Admin, Json) audit(false)
     fn inspect_path([json daemon_path] path: PathBuf, [flag "fingerprint"] fingerprint: bool) -> PathState as json;
+
+    POST "/orc/v1/project-files/writers" (Admin, Json) audit(false)
+    fn find_writers([&json] query: &WriterQuery) -> Vec<PlaceUse> as json;
 
     PUT "/orc/v1/project-files/volumes/{}" (Admin, Stream)
     fn seed_volume([name] name: &str, [stream] tar: Stream<Bytes>) -> () as empty;

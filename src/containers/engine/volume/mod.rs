@@ -23,3 +23,4 @@ mod snapshot_api;
 pub(crate) mod standby;
 pub(crate) mod volume_data;
 pub(crate) mod volumes;
+mod writers;

@@ -9,19 +9,20 @@ use std::time::UNIX_EPOCH;
 use async_trait::async_trait;
 use orc_archive::project::{Source, kind};
 use orc_base::{Context, Kind, Result, fs};
-use orc_host::Volumes as _;
-use orc_host::container::Mount;
+use orc_host::container::{ContainerFilter, Mount};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::{
     AttachRequest, DIRECTORY_LABEL, FILE_VOLUME, PathKind, PathState, ProjectFiles, REBOUND_LABEL,
     replaced_file,
 };
+use orc_host::volume::writers::{PlaceUse, WriterQuery};
 use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeData, VolumeSpec};
+use orc_host::{Containers as _, Volumes as _};
 use rustix::fs::{CWD, RenameFlags};
 
 use crate::core::{Core, blocking};
 use crate::engine::Engine;
-use crate::volume::copy;
+use crate::volume::{copy, writers};
 
 #[async_trait]
 impl ProjectFiles for Engine {
@@ -47,6 +48,12 @@ impl ProjectFiles for Engine {
             })
         })
         .await
+    }
+
+    async fn find_writers(&self, query: &WriterQuery) -> Result<Vec<PlaceUse>> {
+        let active = self.list_containers(&ContainerFilter::default()).await?;
+        let (core, query) = (self.core.clone(), query.clone());
+        blocking(move || Ok(writers::find(&core, &active, &query))).await
     }
 
     async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()> {
