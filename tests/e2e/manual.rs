@@ -9,6 +9,9 @@ use orc_transcript::replay;
 
 use crate::support::lab::Lab;
 
+/// If a lab has this file, it stands for the public CAs that all machines trust.
+const PUBLIC_CA: &str = "public-ca.crt";
+
 fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(crate::REPOSITORY).join(path)).expect(path)
 }
@@ -46,6 +49,8 @@ fn run_pages(lab: &Lab, preludes: &[&str], pages: &[String]) {
     let texts = Vec::from_iter(preludes.chain(pages.iter().cloned()));
     let mut shell = lab.command(["unshare", "--mount", "--propagation", "slave", "bash"]);
     shell.env("SOURCE", crate::REPOSITORY);
+    let ca = lab.path().join(PUBLIC_CA);
+    shell.envs(ca.exists().then_some(("SSL_CERT_FILE", ca)));
     replay(&mut shell, lab.path().join("work"), &texts);
 }
 
@@ -77,7 +82,7 @@ fn commands_print_what_the_three_server_guide_shows() {
 }
 
 /// These pages show no output, so a transcript runs their blocks and checks the effect.
-fn run_blocks(name: &str) {
+fn run_blocks(lab: &Lab, name: &str) {
     let preludes = ["routes/prelude", "manual/images", "manual/servers"];
     let pages = [
         transcript("docs/tutorial.md", false),
@@ -85,17 +90,26 @@ fn run_blocks(name: &str) {
         read(&format!("tests/e2e/manual/{name}.txt")),
         "$ kill $(jobs -p)".to_owned(),
     ];
-    run_pages(&lab_with_daemon(name), &preludes, &pages);
+    run_pages(lab, &preludes, &pages);
 }
 
 #[test]
-#[ignore = "needs sshd: run `make guides`"]
+#[ignore = "needs sshd and SeaweedFS: run `make guides`"]
 fn the_readme_leads_from_a_laptop_to_a_cluster() {
-    run_blocks("readme");
+    let lab = Lab::new("readme");
+    let ca = lab.path().join(PUBLIC_CA);
+    lab.script(&format!(
+        "export SSL_CERT_FILE={}
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=public \\
+            -keyout ${{SSL_CERT_FILE%.crt}}.key -out $SSL_CERT_FILE
+        orc ps",
+        ca.display()
+    ));
+    run_blocks(&lab, "readme");
 }
 
 #[test]
 #[ignore = "needs sshd: run `make guides`"]
 fn the_guides_lead_from_one_server_to_a_failover() {
-    run_blocks("one-server");
+    run_blocks(&lab_with_daemon("one-server"), "one-server");
 }
