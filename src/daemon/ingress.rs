@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use clap::Args;
@@ -21,10 +21,11 @@ use orc_host::swarm::{LocalState, Membership as _};
 use orc_host::system::proxy::Proxies;
 use orc_ingress::{CertificateStore, HostIngress, HostSystem, Redirect};
 use orc_membership::Member;
-use orc_net::intercept::Interceptor;
+use orc_net::intercept::{InterceptedNetwork, Interceptor};
 use orc_registry::client::proxy;
 use orc_runtime::cgroup::{Cgroup, Layout};
 use serde_json::{Map, Value};
+use tokio::sync::Mutex;
 
 const SELF_EXE: &str = "/proc/self/exe";
 
@@ -274,14 +275,16 @@ impl HostSystem for Daemon {
     async fn set_redirects(&self, redirects: &[Redirect], port: u16) -> Result<()> {
         let networks: Vec<_> = redirects
             .iter()
-            .map(|redirect| (redirect.subnet, redirect.gateway, &redirect.targets))
+            .map(|redirect| InterceptedNetwork {
+                subnet: redirect.subnet,
+                gateway: redirect.gateway,
+                targets: &redirect.targets,
+                protected: &redirect.protected,
+            })
             .collect();
-        let mut interceptor = self
-            .interceptor
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        tokio::task::block_in_place(|| interceptor.set(&networks, port))
-            .context(|| "redirect calls between services")
+        let mut interceptor = self.interceptor.lock().await;
+        let applied = interceptor.set(self.engine.net(), &networks, port).await;
+        applied.context(|| "redirect calls between services")
     }
 
     async fn delegate(&self, mut delegation: Delegation) -> Result<()> {

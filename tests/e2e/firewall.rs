@@ -137,7 +137,7 @@ fn the_printed_ufw_command_opens_the_port() {
         "routed",
         &format!(
             "services: {{a: {{image: '{IMAGE}', command: httpd -f -h /var/www, init: true,
-          x-orc-route: {{host: a.localhost, port: 80, tls: auto}}}}}}"
+          x-orc-route: {{host: a.test, port: 80, tls: auto}}}}}}"
         ),
     );
     let open = suggested_command(
@@ -150,7 +150,7 @@ fn the_printed_ufw_command_opens_the_port() {
     assert_eq!(suggested_command(&host.script("orc doctor")).unwrap(), open);
     assert_unreachable(lan, HOST_IP, 80);
     ufw(&open);
-    lan.eventually(&format!("curl -fm2 -H 'Host: a.localhost' {HOST_IP}"));
+    lan.eventually(&format!("curl -fkLm2 --connect-to ::{HOST_IP}: a.test"));
     assert_eq!(suggested_command(&host.script("orc doctor")), None);
     host.sh(&routed, "orc down").ok();
 

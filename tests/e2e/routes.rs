@@ -52,6 +52,18 @@ fn no_request_fails_through_updates_and_restarts() {
 }
 
 #[test]
+fn defaults_keep_routes_private_on_host_and_cluster() {
+    let sessions = ["host", "checks", "cluster", "checks", "end"].map(|name| {
+        let path = format!("{}/tests/e2e/routes/private/{name}.txt", crate::REPOSITORY);
+        std::fs::read_to_string(&path).expect(&path)
+    });
+    run_transcripts(
+        &Lab::with_busybox("routes"),
+        &sessions.each_ref().map(String::as_str),
+    );
+}
+
+#[test]
 fn every_node_serves_the_routes_of_a_cluster() {
     let sessions = [
         include_str!("routes/cluster.txt"),

@@ -405,6 +405,10 @@ impl Engine {
         self.core.net.set_delegation(delegation).await
     }
 
+    pub fn net(&self) -> &orc_net::Net {
+        &self.core.net
+    }
+
     pub fn image_store(&self) -> &orc_image::store::Store {
         self.core.images.store()
     }

@@ -6,13 +6,17 @@
 //!
 //! Recent kernels forbid frame rewriting in a user namespace, so a rootless daemon uses proxy ARP for the
 //! targets instead, and drops the connections that are still bridged.
+//!
+//! Only a container's IPv4 address is intercepted. If the route restricts its callers, the port is therefore
+//! closed on its IPv6 and link-local addresses, and DNS leaves those out.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use orc_base::subnet::Subnet;
 use orc_base::{Result, bridge_net};
 
+use crate::Net;
 use crate::addressing::address::Mac;
 use crate::cluster::vip;
 use crate::firewall::ruleset::{
@@ -27,14 +31,44 @@ const PRIORITY: i32 = -107;
 /// Before br_netfilter processes a frame.
 const BRIDGE_PRIORITY: i32 = -300;
 
-/// The callers' subnet, its gateway, and the TCP addresses that they reach through the proxy.
-pub type InterceptedNetwork<'a> = (Subnet, Ipv4Addr, &'a BTreeSet<SocketAddrV4>);
+/// The calls from the containers of one network.
+#[derive(Debug, Clone, Copy)]
+pub struct InterceptedNetwork<'a> {
+    pub subnet: Subnet,
+    pub gateway: Ipv4Addr,
+    /// The TCP addresses that they reach through the proxy.
+    pub targets: &'a BTreeSet<SocketAddrV4>,
+    /// The TCP addresses that they must not reach in any other way.
+    pub protected: &'a BTreeSet<SocketAddr>,
+}
+
+impl InterceptedNetwork<'_> {
+    /// The ways to a protected port that bypass the proxy.
+    fn bypasses(&self, net: &Net) -> BTreeSet<SocketAddr> {
+        let mut all = self.protected.clone();
+        let registry = net.registry();
+        for endpoint in registry.sandboxes.values().flat_map(|one| &one.endpoints) {
+            let ports = SocketAddr::from((endpoint.address, 0))
+                ..=SocketAddr::from((endpoint.address, u16::MAX));
+            for target in self.protected.range(ports) {
+                let addresses = endpoint.addresses().into_iter();
+                all.extend(addresses.map(|(address, _)| SocketAddr::new(address, target.port())));
+            }
+        }
+        for target in self.targets {
+            all.remove(&SocketAddr::V4(*target));
+        }
+        all
+    }
+}
 
 /// Maintains the interception rules of one daemon.
 #[derive(Debug)]
 pub struct Interceptor {
     table: String,
     applied: Option<Ruleset>,
+    /// The addresses that DNS leaves out.
+    hidden: BTreeSet<IpAddr>,
 }
 
 impl Interceptor {
@@ -43,15 +77,41 @@ impl Interceptor {
         Self {
             table: format!("{tag}_routes"),
             applied: None,
+            hidden: BTreeSet::new(),
         }
     }
 
     /// Replaces the rules if they differ or another program has deleted them.
-    pub fn set(&mut self, networks: &[InterceptedNetwork<'_>], port: u16) -> Result<()> {
-        let (ruleset, mut nft) = (
-            render(&self.table, networks, port),
-            bridge_net::inside(Nft::open)?,
-        );
+    pub async fn set(
+        &mut self,
+        net: &Net,
+        networks: &[InterceptedNetwork<'_>],
+        port: u16,
+    ) -> Result<()> {
+        let mut ruleset = render(&self.table, networks, port);
+        let mut hidden = BTreeSet::new();
+        for (index, network) in networks.iter().enumerate() {
+            let bypasses = network.bypasses(net);
+            for family in [Family::Ip, Family::Ip6] {
+                close(&mut ruleset, (index, network.gateway), family, &bypasses);
+            }
+            hidden.extend(bypasses.iter().map(SocketAddr::ip).filter(IpAddr::is_ipv6));
+        }
+        tokio::task::block_in_place(|| self.apply(ruleset, networks))?;
+        if self.hidden != hidden {
+            let addresses = hidden.clone();
+            let hide = net.worker.run(move |runner| {
+                runner.hide_addresses(addresses);
+                Ok(())
+            });
+            hide.await?;
+            self.hidden = hidden;
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, ruleset: Ruleset, networks: &[InterceptedNetwork<'_>]) -> Result<()> {
+        let mut nft = bridge_net::inside(Nft::open)?;
         if self.applied.as_ref() != Some(&ruleset)
             || !networks.is_empty() && !nft.has_table(Family::Ip, &self.table)?
         {
@@ -67,10 +127,10 @@ impl Interceptor {
 }
 
 /// The targets on the callers' own bridge.
-fn neighbours((subnet, _, targets): &InterceptedNetwork<'_>) -> BTreeSet<Ipv4Addr> {
-    let addresses = targets.iter().map(|target| *target.ip());
+fn neighbours(network: &InterceptedNetwork<'_>) -> BTreeSet<Ipv4Addr> {
+    let addresses = network.targets.iter().map(|target| *target.ip());
     addresses
-        .filter(|address| subnet.contains(*address))
+        .filter(|address| network.subnet.contains(*address))
         .collect()
 }
 
@@ -93,7 +153,8 @@ fn render(name: &str, networks: &[InterceptedNetwork<'_>], port: u16) -> Ruleset
     let mut routed = table(Family::Ip, HookKind::Nat, PRIORITY);
     let mut bridged = table(Family::Bridge, HookKind::Filter, BRIDGE_PRIORITY);
     let mut drops = Vec::new();
-    for (index, network @ (subnet, gateway, targets)) in networks.iter().enumerate() {
+    for (index, network) in networks.iter().enumerate() {
+        let (subnet, gateway, targets) = (&network.subnet, &network.gateway, network.targets);
         let (set, map) = (format!("targets_{index}"), format!("proxy_{index}"));
         let key = |target: &SocketAddrV4| {
             vec![
@@ -159,5 +220,66 @@ fn render(name: &str, networks: &[InterceptedNetwork<'_>], port: u16) -> Ruleset
     }
     Ruleset {
         tables: vec![routed, bridged],
+    }
+}
+
+/// Adds the rules that refuse containers' connections to the `addresses` of one family. `network` is the index and
+/// the gateway of the callers' network.
+fn close(
+    ruleset: &mut Ruleset,
+    (index, gateway): (usize, Ipv4Addr),
+    family: Family,
+    addresses: &BTreeSet<SocketAddr>,
+) {
+    let is_ipv6 = family == Family::Ip6;
+    let (kind, field, frame) = if is_ipv6 {
+        (Type::Address6, Field::Destination6, EtherType::Ip6)
+    } else {
+        (Type::Address, Field::Destination, EtherType::Ip)
+    };
+    let key = |address: &SocketAddr| {
+        (address.is_ipv6() == is_ipv6).then(|| {
+            vec![
+                Value::Address(address.ip()),
+                Value::Protocol(Protocol::Tcp),
+                Value::Port(address.port()),
+            ]
+        })
+    };
+    let keys = Vec::from_iter(addresses.iter().filter_map(key));
+    if keys.is_empty() {
+        return;
+    }
+    let name = format!("closed_{family}_{index}");
+    let set = Set::from_keys(name.clone(), &[kind, Type::Protocol, Type::Port], keys);
+    let fields = vec![field, Field::Protocol, Field::DestinationPort];
+    let to = Statement::InSet(fields, name.clone().into());
+    // A frame for a neighbour goes to the host, whose refusal makes the caller try IPv4 without delay.
+    let (point, action) = if bridge_net::is_separate() {
+        (HookPoint::Forward, Statement::Verdict(Verdict::Drop))
+    } else {
+        let to_host = Statement::SetPkttypeHost(Mac::from_address(gateway));
+        (HookPoint::Prerouting, to_host)
+    };
+    let bridged = vec![Statement::MetaProtocol(frame), to.clone(), action];
+    let routed = vec![Statement::IifkindBridge, to, Statement::Reject(family)];
+    for (family, point, priority, rule) in [
+        (Family::Bridge, point, BRIDGE_PRIORITY, bridged),
+        (family, HookPoint::Prerouting, PRIORITY, routed),
+    ] {
+        let tables = &mut ruleset.tables;
+        let found = tables.iter().position(|table| table.family == family);
+        let position = found.unwrap_or_else(|| {
+            tables.push(Table {
+                family,
+                name: tables[0].name.clone(),
+                sets: Vec::new(),
+                chains: Vec::new(),
+            });
+            tables.len() - 1
+        });
+        let chain = Chain::base(&name, HookKind::Filter, point, priority, vec![rule]);
+        tables[position].sets.push(set.clone());
+        tables[position].chains.push(chain);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orc_base::units::parse_duration;
-use orc_host::ingress::settings::RouteSettings;
+use orc_host::ingress::settings::{RouteSettings, Scalar};
 use orc_host::ingress::table::{
     Backend, Cors, Filters, HeaderEdits, Matcher, Mirror, PathMatch, Redirect, Rewrite, Route,
     TextMatch,
@@ -50,7 +50,9 @@ impl<'a> Rules<'a> {
     ) -> Self {
         let settings = foreign::check(object, |_| false).and_then(|https_only| {
             let mut settings = settings(object)?;
-            settings.https_redirect.0 |= https_only;
+            if https_only {
+                settings.https_redirect = Some(Scalar(true));
+            }
             Ok(settings)
         });
         let invalid = settings.as_ref().err().map(unsupported);

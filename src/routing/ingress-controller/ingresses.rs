@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
 use orc_host::ingress::access::ClientCertificate;
-use orc_host::ingress::settings::{ROUTE, RouteSettings};
+use orc_host::ingress::settings::{ROUTE, RouteSettings, Scalar};
 use orc_host::ingress::table::{Backend, Fallback, ListenerKind, PathMatch, Redirect, Route};
-use orc_ingress::{Builder, Owner, check_route};
+use orc_ingress::{Builder, Owner, PlainHttp, check_route};
 use orc_kube::Object;
 use orc_kube::json::{strings, text};
 use serde_json::Value;
@@ -347,7 +347,7 @@ impl<'a> Ingresses<'a> {
                     let mut route = Route::default();
                     (route.matcher.listener, route.matcher.host) = (entry, alias.clone());
                     route.filters.redirect = Some(nginx::redirect(308, Some(host), None));
-                    builder.add(owner, route, false, false);
+                    builder.add(owner, route, false, PlainHttp::Serve);
                 }
             }
         }
@@ -392,14 +392,16 @@ impl Translator<'_, '_> {
                 ..Backend::default()
             });
         }
-        self.builder.add(self.owner, route.clone(), false, false);
+        self.builder
+            .add(self.owner, route.clone(), false, PlainHttp::Serve);
         self.add_https(route, self.server.has_tls, false);
     }
 
     fn add_https(&mut self, mut route: Route, has_tls: bool, is_weighted: bool) {
         route.matcher.listener = ListenerKind::Https;
         if has_tls {
-            self.builder.add(self.owner, route, is_weighted, false);
+            self.builder
+                .add(self.owner, route, is_weighted, PlainHttp::Serve);
         } else if !route.access.is_open() {
             self.builder.reserve(self.owner, route, ListenerKind::Https);
         }
@@ -424,12 +426,19 @@ impl Translator<'_, '_> {
             || routing.force_ssl_redirect
             || !route.access.is_open();
         let https = has_tls(self.ingress, self.rule.host) || self.server.has_tls && follows_host;
-        // cert-manager's ACME solver must be reachable before the host has a certificate, and without a
-        // client certificate.
-        let redirects = settings.https_redirect.0
-            || routing
-                .ssl_redirect
-                .unwrap_or(is_nginx && !self.is_acme_solver());
+        let mut plain_http = match (settings.https_redirect, routing.ssl_redirect) {
+            (Some(Scalar(true)), _) => PlainHttp::Redirect,
+            (_, Some(true)) => PlainHttp::of(settings).max(PlainHttp::RedirectWithCertificate),
+            (Some(Scalar(false)), _) | (_, Some(false)) => PlainHttp::Serve,
+            // cert-manager's ACME solver must be reachable before the host has a certificate, and without a
+            // client certificate.
+            _ if self.is_acme_solver() => PlainHttp::Serve,
+            _ if is_nginx => PlainHttp::of(settings).max(PlainHttp::RedirectWithCertificate),
+            _ => PlainHttp::of(settings),
+        };
+        if !https {
+            plain_http = plain_http.min(PlainHttp::ServeWithoutCredentials);
+        }
         let is_weighted = settings.weight.is_some();
         for mut route in routes {
             let fallback = route.policy.fallback.take();
@@ -444,8 +453,7 @@ impl Translator<'_, '_> {
                     ..Redirect::default()
                 });
             }
-            self.builder
-                .add(self.owner, plain, is_weighted, https && redirects);
+            self.builder.add(self.owner, plain, is_weighted, plain_http);
             self.add_https(route, https || routing.force_ssl_redirect, is_weighted);
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use orc_base::Error;
 use orc_host::ingress::settings::ROUTE;
 use orc_host::ingress::table::{ListenerKind, Route, RouteTable};
-use orc_ingress::{Builder, Owner};
+use orc_ingress::{Builder, Owner, PlainHttp};
 use orc_kube::Object;
 
 use crate::hosts::{Claim, Hosts};
@@ -63,7 +63,7 @@ fn block(builder: &mut Builder<'_>, owner: Owner<'_>, service: &Object) {
         route.matcher.listener =
             ListenerKind::Internal(builder.upstream(owner, service.name(), &port.to_string()));
         route.access.blocked = true;
-        builder.add(owner, route, false, false);
+        builder.add(owner, route, false, PlainHttp::Serve);
     }
 }
 

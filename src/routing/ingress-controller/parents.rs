@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use orc_base::Time;
 use orc_host::ingress::access::BackendTls;
 use orc_host::ingress::table::{ListenerKind, Matcher, Route};
-use orc_ingress::{Builder, Owner};
+use orc_ingress::{Builder, Owner, PlainHttp};
 use orc_kube::Object;
 use orc_kube::json::{strings, text};
 use serde_json::Value;
@@ -271,12 +271,9 @@ impl<'a> Parents<'a> {
             if is_plain && !route.access.is_open() {
                 builder.reserve(owner, route.clone(), ListenerKind::Https);
             }
-            builder.add(
-                owner,
-                route,
-                false,
-                is_plain && rules.settings.https_redirect.0,
-            );
+            // Whether the host has HTTPS at all is up to the Gateway's listeners.
+            let plain = PlainHttp::of(&rules.settings).min(PlainHttp::RedirectWithCertificate);
+            builder.add(owner, route, false, plain);
             results.push(rejection.map_or(Ok(()), Err));
         }
         results

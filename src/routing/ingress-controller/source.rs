@@ -35,9 +35,17 @@ fn annotation(object: &Object) -> Result<Option<Value>> {
 /// The settings in the annotation of an Ingress, a Gateway or one of its routes.
 pub(super) fn settings(object: &Object) -> Result<RouteSettings> {
     let parse = || {
-        let Some(value) = annotation(object)? else {
+        let Some(mut value) = annotation(object)? else {
             return Ok(RouteSettings::default());
         };
+        // The `tls` of a Service's route has moved to the spec of its Ingress, and keeps its default.
+        if object.annotation(MADE_FROM).is_some()
+            && !object.list(&["spec", "tls"]).is_empty()
+            && value.is_object()
+            && value["https_redirect"].is_null()
+        {
+            value["https_redirect"] = true.into();
+        }
         if let Some(key) = ["host", "port", "path", "internal"]
             .iter()
             .find(|key| value.get(key).is_some())

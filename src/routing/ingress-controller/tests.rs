@@ -412,6 +412,45 @@ fn routed_ingress(namespace: &str, host: &str, keys: &str) -> Value {
 }
 
 #[test]
+fn an_ingress_with_tls_redirects_by_origin_and_by_credentials() {
+    let login = "{forward_auth: {service: web, path: /}}";
+    let (generated, opt_out) = (
+        orc_swarm::keys::MADE_FROM,
+        "nginx.ingress.kubernetes.io/ssl-redirect",
+    );
+    for (keys, annotation, expected) in [
+        // The Ingress specification serves both schemes.
+        ("{}", None, false),
+        ("{tls: auto}", None, true),
+        ("{tls: auto, https_redirect: false}", None, false),
+        ("{tls: auto}", Some((opt_out, "false")), false),
+        ("{}", Some((generated, "{}")), true),
+        ("{https_redirect: false}", Some((generated, "{}")), false),
+        (login, None, true),
+        (login, Some((opt_out, "false")), false),
+    ] {
+        let mut ingress = routed_ingress("a", "a.test", keys);
+        ingress["spec"]["tls"] = json!([{ "hosts": ["a.test"], "secretName": "missing" }]);
+        if let Some((key, value)) = annotation {
+            ingress["metadata"]["annotations"][key] = value.into();
+        }
+        let routes = compile_objects(&ingress.to_string()).table.routes;
+        let redirects = |listener| {
+            let route = routes.iter().find(|one| one.matcher.listener == listener);
+            route.unwrap().filters.redirect.is_some()
+        };
+        assert_eq!(
+            (
+                redirects(ListenerKind::Http),
+                redirects(ListenerKind::Https)
+            ),
+            (expected, false),
+            "{keys} {annotation:?}"
+        );
+    }
+}
+
+#[test]
 fn forward_auth_in_another_project_needs_its_consent() {
     let ingress = routed_ingress(
         "a",

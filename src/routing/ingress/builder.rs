@@ -18,6 +18,7 @@ use orc_host::ingress::table::{
 use orc_host::ingress::{CanaryState, CertificateState, RouteReport, RouteStatus};
 
 use crate::certificates::{Issuer, digest, validity};
+use crate::plain_http::{PlainHttp, asks_for_credentials};
 
 /// How long a request waits for a service that is idle or starting.
 const STARTUP_WAIT: Duration = Duration::from_secs(60);
@@ -98,7 +99,8 @@ pub struct Builder<'a> {
     spiffe_ids: BTreeMap<String, String>,
     /// The upstreams that must present their SPIFFE ID.
     mtls_upstreams: BTreeSet<String>,
-    https_only: Vec<usize>,
+    /// By the index of the route.
+    plain_http: BTreeMap<usize, PlainHttp>,
     /// By route name. A rule without a host has `*`.
     https_hosts: BTreeMap<String, Vec<String>>,
     /// See [`Self::reserve`].
@@ -132,7 +134,7 @@ impl<'a> Builder<'a> {
             automatic_hosts: BTreeMap::new(),
             spiffe_ids: BTreeMap::new(),
             mtls_upstreams: BTreeSet::new(),
-            https_only: Vec::new(),
+            plain_http: BTreeMap::new(),
             https_hosts: BTreeMap::new(),
             reserved: Vec::new(),
         }
@@ -228,7 +230,8 @@ impl<'a> Builder<'a> {
     }
 
     /// Reserves a protected route on `listener`. [`Self::finish`] adds it only if its requests could otherwise
-    /// reach the same service through a broader route.
+    /// reach the same service through a broader route, or if it asks for credentials on a host that its scope
+    /// serves there.
     pub fn reserve(&mut self, owner: Owner<'_>, mut route: Route, listener: ListenerKind) {
         (route.name, route.matcher.listener) = (owner.name.to_owned(), listener);
         self.reserved.push(route);
@@ -257,8 +260,14 @@ impl<'a> Builder<'a> {
                         services(&route).any(|service| service == other_service)
                     })
             };
+            let secures = |other: &Route| {
+                asks_for_credentials(&route)
+                    && other.matcher.listener == matcher.listener
+                    && other.matcher.host == matcher.host
+                    && other.scope() == route.scope()
+            };
             if !self.claims.contains_key(matcher)
-                && routes.iter().any(exposes)
+                && routes.iter().any(|other| exposes(other) || secures(other))
                 && !routes.iter().any(|other| other.matcher == *matcher)
             {
                 routes.push(route);
@@ -320,8 +329,8 @@ impl<'a> Builder<'a> {
     }
 
     /// Adds a route. With `can_split`, it shares traffic with routes of the same scope that have the same
-    /// matcher. With `https_only`, it redirects to HTTPS once its host has a certificate.
-    pub fn add(&mut self, owner: Owner<'_>, mut route: Route, can_split: bool, https_only: bool) {
+    /// matcher. `plain` concerns only a route on the HTTP listener.
+    pub fn add(&mut self, owner: Owner<'_>, mut route: Route, can_split: bool, plain: PlainHttp) {
         route.name = owner.name.to_owned();
         let url = url(&route.matcher);
         self.update_status(owner.name, &url, &route.backends);
@@ -349,7 +358,9 @@ impl<'a> Builder<'a> {
                         split,
                     },
                 );
-                self.https_only.extend(https_only.then_some(index));
+                if route.matcher.listener == ListenerKind::Http {
+                    self.plain_http.insert(index, plain);
+                }
                 self.table.routes.push(route);
             }
             Some(claim) if loses_protection && (can_split || claim.owner == owner.name) => {
@@ -369,6 +380,9 @@ impl<'a> Builder<'a> {
             }) if can_split && scope == owner.scope => {
                 let note = format!("its requests are counted under {first}");
                 self.table.routes[*index].backends.extend(route.backends);
+                if let Some(shared) = self.plain_http.get_mut(index) {
+                    *shared = plain.max(*shared);
+                }
                 push_unique(&mut self.status(owner.name).notes, note);
             }
             Some(claim) if claim.owner == owner.name => {}
@@ -464,18 +478,8 @@ impl<'a> Builder<'a> {
             }
         }
         self.add_reserved();
+        self.add_https_redirects();
         let mut table = self.table;
-        for index in self.https_only {
-            let route = &mut table.routes[index];
-            if has_certificate(&table.certificates, &route.matcher.host) {
-                let scheme = Some("https".into());
-                route.filters.redirect = Some(Redirect {
-                    status: 308,
-                    scheme,
-                    ..Redirect::default()
-                });
-            }
-        }
         add_default_internal_routes(&mut table.routes);
         for (name, replicas) in &self.replicas {
             add_upstreams(&mut table, name, replicas);
@@ -493,6 +497,30 @@ impl<'a> Builder<'a> {
             ..RouteReport::default()
         };
         (table, report)
+    }
+
+    fn add_https_redirects(&mut self) {
+        let routes = &mut self.table.routes;
+        for (&index, plain) in &self.plain_http {
+            let route = &routes[index];
+            let host = &route.matcher.host;
+            let has_certificate = has_certificate(&self.table.certificates, host);
+            let secure = Matcher {
+                listener: ListenerKind::Https,
+                ..route.matcher.clone()
+            };
+            // A reserved route is on HTTPS even for a host that will never have a certificate.
+            let has_https = asks_for_credentials(route)
+                && (has_certificate || self.https_hosts.values().any(|all| all.contains(host)))
+                && routes.iter().any(|other| other.matcher == secure);
+            if plain.redirects(route, has_https, has_certificate) {
+                routes[index].filters.redirect = Some(Redirect {
+                    status: 308,
+                    scheme: Some("https".into()),
+                    ..Redirect::default()
+                });
+            }
+        }
     }
 
     fn add_issued(&mut self, issuer: &Issuer) {

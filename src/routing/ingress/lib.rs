@@ -13,6 +13,7 @@ mod federation;
 #[cfg(test)]
 mod fixture;
 mod local;
+mod plain_http;
 mod protection;
 mod route_settings;
 
@@ -27,3 +28,4 @@ pub use crate::certificates::{
 pub use crate::config::Config;
 pub use crate::federation::FederationController;
 pub use crate::local::{HostIngress, HostSystem, Redirect, hook_directory, host_vault};
+pub use crate::plain_http::PlainHttp;

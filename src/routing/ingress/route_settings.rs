@@ -8,6 +8,7 @@ use orc_host::ingress::table::{
 };
 
 use crate::builder::{Builder, Owner};
+use crate::plain_http::PlainHttp;
 
 const STICKY_COOKIE: &str = "orc-sticky";
 
@@ -111,15 +112,11 @@ impl Builder<'_> {
         route.backends.push(backend);
         self.apply_settings(owner, &mut route, settings, port);
         let can_split = settings.weight.is_some();
-        self.add(
-            owner,
-            route.clone(),
-            can_split,
-            https && settings.https_redirect.0,
-        );
+        let plain = PlainHttp::of(settings);
+        self.add(owner, route.clone(), can_split, plain);
         if https {
             route.matcher.listener = ListenerKind::Https;
-            self.add(owner, route, can_split, false);
+            self.add(owner, route, can_split, plain);
         } else if route.matcher.listener == ListenerKind::Http && !route.access.is_open() {
             self.reserve(owner, route, ListenerKind::Https);
         }
@@ -281,7 +278,7 @@ fn apply_response(route: &mut Route, settings: &RouteSettings) {
             normalize_prefix(path)
         )];
         attributes.extend(max_age.map(|age| format!("Max-Age={}", age.0.0.as_secs().max(1))));
-        attributes.extend(settings.https_redirect.0.then(|| "Secure".to_owned()));
+        attributes.extend(settings.redirects_to_https().then(|| "Secure".to_owned()));
         route.policy.affinity = Some(Affinity {
             cookie: cookie.as_deref().unwrap_or(STICKY_COOKIE).to_owned(),
             attributes: attributes.join("; "),

@@ -25,6 +25,19 @@ const MAX_DISCARDED_BYTES: usize = 64 << 10;
 
 type Rejection = Option<Response<ResponseBody>>;
 
+/// RFC 6761, section 6.3: these names mean the client's own machine, so a route for one is private to this host.
+/// `origin` is the client that a trusted proxy reports, which can only narrow that.
+pub(crate) fn check_localhost(route_host: &str, client: &Client, origin: IpAddr) -> Rejection {
+    let is_private = route_host.trim_end_matches('.').rsplit('.').next() == Some("localhost");
+    let is_local = client.is_loopback && origin.is_loopback() && !client.is_member();
+    (is_private && !is_local).then(|| {
+        rejection(
+            StatusCode::FORBIDDEN,
+            "names below localhost are served only to loopback addresses",
+        )
+    })
+}
+
 pub(crate) fn check_address(access: &Access, client: IpAddr) -> Rejection {
     if access.blocked {
         return Some(rejection(

@@ -21,6 +21,8 @@ pub(crate) struct Client {
     /// The source address that network policies are evaluated for. It equals `peer`, except that a pod cannot
     /// claim another address.
     pub(crate) source_ip: IpAddr,
+    /// Both the connection and the client that a PROXY protocol header names come from a loopback address.
+    pub(crate) is_loopback: bool,
     /// The node address that the connection arrived on.
     pub(crate) local: IpAddr,
     /// The PROXY protocol header says that the balancer terminated TLS.

@@ -157,6 +157,7 @@ impl Server {
                 .and_then(|all| all.pod_address(peer.ip()))
                 .map(|_| peer.ip());
             let mut stream = TcpStream::from_std(stream).ok()?;
+            let is_loopback = peer.ip().is_loopback();
             let has_header = port != Port::Internal
                 && AddressRange::any_contains(&server.state.table().proxy_protocol, peer.ip());
             let (peer, port_number, used_tls) = if has_header {
@@ -172,6 +173,7 @@ impl Server {
                 is_tls_offloaded: used_tls && port == Port::Http,
                 listener,
                 peer,
+                is_loopback: is_loopback && peer.ip().is_loopback(),
                 source_ip: pod.unwrap_or(peer.ip()),
                 local: dialled
                     .map_or(stream.local_addr().ok()?, SocketAddr::V4)

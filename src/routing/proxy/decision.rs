@@ -300,6 +300,10 @@ fn check_access(
     origin: Origin,
     caller: Option<&HeaderValue>,
 ) -> Option<Response<ResponseBody>> {
+    let host = &route.spec.matcher.host;
+    if let Some(response) = admission::check_localhost(host, &exchange.client, origin.ip) {
+        return Some(response);
+    }
     if route.auth.is_some()
         && let Some(response) = admission::check_address(&route.spec.access, origin.ip)
     {

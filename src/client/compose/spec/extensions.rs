@@ -104,7 +104,7 @@ pub(crate) const ROUTE: Kind = Object(&[
     key("tls", Either(&[Word("auto"), Object(&[
         key("secret", Text, "A secret with the chain and the key in PEM."),
     ])]), "`auto` uses ACME, or the local CA for a private name."),
-    key("https_redirect", Bool, "HTTP redirects to HTTPS once there is a certificate."),
+    key("https_redirect", Bool, "With `false`, a route with `tls` also serves plain HTTP instead of redirecting it to HTTPS."),
     key("timeout", Duration, "The limit for the response's headers. The default is `60s`, and none for gRPC."),
     key("retries", Number, "How often an idempotent request is retried, up to 10."),
     key("mirror", Text, "`SERVICE[:PORT]` gets a copy of each request."),

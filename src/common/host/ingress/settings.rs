@@ -77,8 +77,8 @@ pub struct RouteSettings {
     /// Whether the service speaks only HTTP/2.
     pub h2c: Scalar<bool>,
     pub tls: Option<Tls>,
-    /// Whether HTTP redirects to HTTPS.
-    pub https_redirect: Scalar<bool>,
+    /// Overrides the default of [`Self::redirects_to_https`].
+    pub https_redirect: Option<Scalar<bool>>,
     /// Maximum time until the response headers arrive.
     pub timeout: Option<Scalar<PositiveDuration>>,
     /// How often an idempotent request is retried.
@@ -568,13 +568,22 @@ impl RouteSettings {
         route.check_access_control()?;
         route.check_redirect()?;
         route.check_response()?;
-        // One redirect does both.
-        if let Some(Scalar(target)) = &mut route.redirect
-            && std::mem::take(&mut route.https_redirect.0)
+        // One redirect does both, unless credentials are requested between the two.
+        if route.redirects_to_https()
+            && route.basic_auth.is_none()
+            && route.forward_auth.is_none()
+            && let Some(Scalar(target)) = &mut route.redirect
         {
             target.scheme.get_or_insert("https");
+            route.https_redirect = Some(Scalar(false));
         }
         Ok(route)
+    }
+
+    /// Whether HTTP redirects to HTTPS. It does by default if the route has a certificate.
+    pub fn redirects_to_https(&self) -> bool {
+        self.https_redirect
+            .map_or(self.tls.is_some(), |redirects| redirects.0)
     }
 
     /// For an internal route declared by `declaring_service`, returns the service whose calls it intercepts.
@@ -725,7 +734,7 @@ impl RouteSettings {
             "tls: an internal route has no certificate",
         )?;
         require(
-            self.host.is_none() || self.tls.is_some() || !self.https_redirect.0,
+            self.host.is_none() || self.tls.is_some() || !self.redirects_to_https(),
             "https_redirect: requires `tls`",
         )?;
         require(
@@ -770,7 +779,7 @@ impl RouteSettings {
                 .is_none_or(|prefix| format!("{prefix}/").starts_with(&own));
         require(
             !is_loop,
-            "redirect: leads back to this route: use another host or path, or `https_redirect`",
+            "redirect: leads back to this route: use another host or path; `tls` alone redirects to HTTPS",
         )
     }
 

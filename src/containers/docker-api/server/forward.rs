@@ -11,7 +11,7 @@ use orc_host::container::ContainerFilter;
 use orc_host::container::origin::{PROJECT_LABELS, SERVICE_LABELS};
 use orc_host::network::Protocol;
 use orc_host::swarm::{LocalState, STACK, ServicePort, TaskState};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use crate::convert::unsupported::printable;
 use crate::forward::{Destination, Ports, PublishedPort, splice};
@@ -51,7 +51,7 @@ pub(crate) async fn connect(mut call: Call) -> Result<Reply> {
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
         _ => {}
     }
-    let server = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
+    let server = tokio::time::timeout(CONNECT_TIMEOUT, dial(address, &destination))
         .await
         .unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
         .map_err(|error| Error::unavailable(error.to_string()))
@@ -65,6 +65,17 @@ pub(crate) async fn connect(mut call: Call) -> Result<Reply> {
         }
     });
     Ok(hijack::switching_protocols(RAW))
+}
+
+/// The proxy serves names below `localhost` only to loopback addresses, whichever address it listens on.
+async fn dial(address: SocketAddr, destination: &Destination) -> std::io::Result<TcpStream> {
+    let (socket, source) = match (destination, address) {
+        (Destination::Port { .. }, _) => return TcpStream::connect(address).await,
+        (_, SocketAddr::V4(_)) => (TcpSocket::new_v4()?, IpAddr::from(Ipv4Addr::LOCALHOST)),
+        (_, SocketAddr::V6(_)) => (TcpSocket::new_v6()?, IpAddr::from(Ipv6Addr::LOCALHOST)),
+    };
+    socket.bind((source, 0).into())?;
+    socket.connect(address).await
 }
 
 async fn address(call: &Call, destination: &Destination) -> Result<SocketAddr> {

@@ -6,7 +6,7 @@
 //! is only on internal networks gets no forwarding at all.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -33,6 +33,8 @@ pub(crate) struct Zone {
     segments: Arc<[Segment]>,
     /// The containers that are being stopped, by address.
     stopping: HashMap<IpAddr, Id>,
+    /// The addresses that no name resolves to: see [`crate::intercept`].
+    hidden: BTreeSet<IpAddr>,
 }
 
 /// Identifies the sender of a query.
@@ -112,7 +114,16 @@ impl Zone {
     pub(crate) fn replace(&mut self, new: Self) {
         let mut stopping = std::mem::take(&mut self.stopping);
         stopping.retain(|_, id| new.containers.contains_key(id));
-        *self = Self { stopping, ..new };
+        let hidden = std::mem::take(&mut self.hidden);
+        *self = Self {
+            stopping,
+            hidden,
+            ..new
+        };
+    }
+
+    pub(crate) fn hide(&mut self, addresses: BTreeSet<IpAddr>) {
+        self.hidden = addresses;
     }
 
     /// Leaves a container out of the names that it shares with others, until it is removed.
@@ -251,7 +262,9 @@ impl Zone {
             }
             None if let Some(answer) = service() => answer,
             Some(addresses) => {
-                Answer::from_addresses(&self.prefer_staying(addresses), kind, rotation)
+                let mut addresses = self.prefer_staying(addresses);
+                addresses.retain(|address| !self.hidden.contains(address));
+                Answer::from_addresses(&addresses, kind, rotation)
             }
             // A single-label name is assumed to be a missing container. Forwarding it would be slow and would
             // leak the project's names.

@@ -1,5 +1,8 @@
 //! Derives the firewall rules and DNS names from the runner's records.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use orc_base::{Id, Kind, Result};
 
 use crate::dns::zone::Zone;
@@ -26,6 +29,10 @@ impl Runner {
             Some([without, with]) if self.nft.try_apply_diff(&with, &without) => Ok(()),
             _ => self.set_rules(),
         }
+    }
+
+    pub(crate) fn hide_addresses(&self, addresses: BTreeSet<IpAddr>) {
+        self.dns.update_zone(|zone| zone.hide(addresses));
     }
 
     pub(crate) fn mark_stopping(&self, container: &Id) {

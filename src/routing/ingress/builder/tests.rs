@@ -210,32 +210,19 @@ fn older_route_chooses_the_certificate_of_a_host() {
 }
 
 #[test]
-fn http_redirects_only_once_there_is_a_certificate() {
-    let with_secret = |name: &str| {
-        compile(&[(
-            "shop/web",
-            json!({ "tls": { "secret": name }, "https_redirect": true }),
-        )])
-    };
-    let scheme = |compiled: &Compiled, listener| {
-        compiled
-            .route(&listener, "/")
-            .unwrap()
-            .filters
-            .redirect
-            .clone()?
-            .scheme
-    };
-    let compiled = with_secret("shop");
-    assert_eq!(
-        scheme(&compiled, ListenerKind::Http).as_deref(),
-        Some("https")
-    );
-    assert_eq!(scheme(&compiled, ListenerKind::Https), None);
-
-    let compiled = with_secret("missing");
-    assert_eq!(scheme(&compiled, ListenerKind::Http), None);
-    compiled.assert_error("shop/web", "secret missing not found");
+fn http_redirects_even_without_a_certificate() {
+    for secret in ["shop", "missing"] {
+        let compiled = compile(&[("shop/web", json!({ "tls": { "secret": secret } }))]);
+        let scheme = |listener| {
+            let route = compiled.route(&listener, "/").unwrap();
+            route.filters.redirect.clone()?.scheme
+        };
+        assert_eq!(scheme(ListenerKind::Http).as_deref(), Some("https"));
+        assert_eq!(scheme(ListenerKind::Https), None);
+        if secret == "missing" {
+            compiled.assert_error("shop/web", "secret missing not found");
+        }
+    }
 }
 
 /// RFC 6125, section 6.4.3.

@@ -8,8 +8,8 @@ use orc_base::Time;
 use orc_base::subnet::Subnet;
 use orc_host::container::origin::{PROJECT_LABELS, SERVICE_LABELS};
 use orc_host::container::{Container, HealthStatus, NetworkMode, State};
-use orc_host::ingress::table::RouteTable;
-use orc_host::network::cluster::{POD_NAMESPACE, POD_NETWORK, POD_WORKLOAD};
+use orc_host::ingress::table::{ListenerKind, RouteTable};
+use orc_host::network::cluster::{Ipv6Prefix, POD_NAMESPACE, POD_NETWORK, POD_WORKLOAD};
 use orc_host::network::{Endpoint, Network};
 
 use crate::local::system::Redirect;
@@ -167,31 +167,61 @@ impl Containers {
                 continue;
             };
             let is_pod_network = endpoint.network_name == POD_NETWORK;
-            let upstreams = if is_pod_network { cluster } else { local }
-                .upstreams
-                .values();
-            let targets = upstreams
+            let table = if is_pod_network { cluster } else { local };
+            let is_reachable = |target: &SocketAddr| match target {
+                SocketAddr::V4(target) => is_pod_network || subnet.contains(*target.ip()),
+                SocketAddr::V6(_) => is_pod_network,
+            };
+            let targets = (table.upstreams.values())
                 .flat_map(|upstream| &upstream.intercept)
                 .filter_map(|target| match target {
-                    SocketAddr::V4(target) if is_pod_network || subnet.contains(*target.ip()) => {
-                        Some(*target)
-                    }
+                    SocketAddr::V4(address) if is_reachable(target) => Some(*address),
                     _ => None,
                 });
+            let prefix = endpoint
+                .ipv6
+                .filter(|_| is_pod_network)
+                .map(|ipv6| Ipv6Prefix((ipv6.address.to_bits() & !u128::from(u32::MAX)).into()));
+            let protected = protected_targets(table)
+                .filter(is_reachable)
+                .flat_map(|target| [Some(target), other_family(target, prefix)])
+                .flatten();
             redirects.insert(
                 gateway,
                 Redirect {
                     subnet,
                     gateway,
                     targets: targets.collect(),
+                    protected: protected.collect(),
                 },
             );
         }
         redirects
             .into_values()
-            .filter(|redirect| !redirect.targets.is_empty())
+            .filter(|redirect| !redirect.targets.is_empty() || !redirect.protected.is_empty())
             .collect()
     }
+}
+
+/// The intercepted addresses whose routes restrict their callers.
+fn protected_targets(table: &RouteTable) -> impl Iterator<Item = SocketAddr> {
+    let routes = table.routes.iter();
+    routes
+        .filter(|route| route.policy.allow.is_some() || !route.access.is_open())
+        .filter_map(|route| match &route.matcher.listener {
+            ListenerKind::Internal(name) => table.upstreams.get(name),
+            _ => None,
+        })
+        .flat_map(|upstream| upstream.intercept.iter().copied())
+}
+
+/// In a dual-stack cluster, a pod or Service owns its address in both families, even if it lists only one.
+fn other_family(target: SocketAddr, prefix: Option<Ipv6Prefix>) -> Option<SocketAddr> {
+    let address: IpAddr = match target.ip() {
+        IpAddr::V4(address) => prefix?.embed(address).into(),
+        IpAddr::V6(address) => prefix?.extract(address)?.into(),
+    };
+    Some((address, target.port()).into())
 }
 
 /// A key that is equal for all containers of the same version of a service.

@@ -1,7 +1,7 @@
 //! The host operations that the daemon provides to the ingress controller.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::Path;
 
 use async_trait::async_trait;
@@ -61,4 +61,7 @@ pub struct Redirect {
     pub gateway: Ipv4Addr,
     /// The destinations to intercept.
     pub targets: BTreeSet<SocketAddrV4>,
+    /// The destinations that only the proxy may admit callers to. Those that are not among `targets` are
+    /// closed, and so is the same port on their containers' other addresses.
+    pub protected: BTreeSet<SocketAddr>,
 }

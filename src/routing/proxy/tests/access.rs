@@ -48,6 +48,38 @@ async fn the_client_is_the_last_untrusted_address() {
 }
 
 #[tokio::test]
+async fn localhost_routes_refuse_a_client_behind_a_local_proxy() {
+    let mut table = table(&[echo_server("a").address]);
+    table.routes.resize(4, table.routes[0].clone());
+    let hosts = ["localhost", "*.a.localhost", "notlocalhost", ""];
+    for (route, host) in table.routes.iter_mut().zip(hosts) {
+        route.matcher.host = host.into();
+    }
+    table.trusted_proxies = vec!["127.0.0.1".parse().unwrap()];
+    let proxy = Proxy::start(&table).await;
+    for (host, client, status) in [
+        ("localhost", "127.0.0.2", 200),
+        ("b.a.localhost", "::1", 200),
+        ("localhost", "192.0.2.1", 403),
+        ("B.a.LocalHost.:80", "127.0.0.1, 2001:db8::1", 403),
+        ("notlocalhost", "192.0.2.1", 200),
+        // A route for all hosts is public, whatever the client calls it.
+        ("other.localhost", "192.0.2.1", 200),
+    ] {
+        let request = get("/", &[("host", host), ("x-forwarded-for", client)]);
+        assert_eq!(proxy.send(request).await.status, status, "{host} {client}");
+    }
+    table.proxy_protocol = std::mem::take(&mut table.trusted_proxies);
+    proxy.configure(&table).await;
+    for (client, status) in [("192.0.2.1", " 403 "), ("127.0.0.1", " 200 ")] {
+        let header = format!("PROXY TCP4 {client} 127.0.0.1 4711 80");
+        let request = format!("{header}\r\nGET / HTTP/1.0\r\nHost: localhost\r\n\r\n");
+        let head = proxy.send_raw(&request).await;
+        assert!(head.contains(status), "{head}");
+    }
+}
+
+#[tokio::test]
 async fn reads_both_versions_of_the_proxy_protocol() {
     let mut table = table(&[echo_server("a").address]);
     table.proxy_protocol = vec!["127.0.0.1".parse().unwrap()];
