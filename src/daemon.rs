@@ -31,6 +31,7 @@ mod nss;
 mod process;
 mod references;
 pub(crate) mod rootless;
+pub(crate) mod self_check;
 pub(crate) mod socket;
 mod storage;
 mod supervisor;

@@ -14,6 +14,7 @@ use orc_host::backup::Backups;
 use orc_host::ingress::LocalIngress;
 use orc_membership::Member;
 
+use crate::daemon::self_check;
 use crate::daemon::storage::DiskStorage;
 
 struct Daemon {
@@ -33,6 +34,8 @@ pub(super) fn start(
 ) -> Result<Arc<dyn Health>> {
     let sources = Sources {
         host: engine.clone(),
+        host_name: (rustix::system::uname().nodename().to_string_lossy()).into_owned(),
+        node_check: self_check::node_check(engine.dirs()),
         listeners: Arc::new(Listeners::new(orc_net::doctor::trace::sockets)),
         clock: Arc::new(SystemClock),
         membership: member.clone(),
@@ -53,7 +56,7 @@ pub(super) fn start(
 #[async_trait]
 impl Health for Daemon {
     async fn attention(&self) -> Result<Vec<Problem>> {
-        let mut problems = self.sources.problems().await?;
+        let mut problems = self.sources.problems().await;
         problems.extend(self.receivers.problems());
         Ok(problems)
     }

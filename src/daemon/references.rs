@@ -43,7 +43,7 @@ async fn read(sources: Weak<Sources>, kind: ReferenceKind) -> Result<References>
         sources.ok_or_else(|| Error::unavailable("the daemon is starting or stopping"))?;
     match kind {
         ReferenceKind::Containers => Ok(References {
-            containers: ingress.idle_containers().await?,
+            containers: ingress.idle_containers()?,
             ..References::default()
         }),
         ReferenceKind::Data => {

@@ -59,4 +59,7 @@ transcripts! {
     single_node_expiry: host;
     damaged_store: host;
     reverted_follower: cluster;
+    stalled_proxy: host;
+    stalled_node: cluster;
+    unwritable_root: host;
 }

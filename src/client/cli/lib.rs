@@ -21,6 +21,7 @@ pub mod connect;
 mod container;
 mod context;
 mod context_group;
+mod deadline;
 mod dockerd;
 pub mod endpoint;
 mod env_files;

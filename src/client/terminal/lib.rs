@@ -17,7 +17,6 @@ mod build_plain;
 mod build_state;
 pub mod color;
 pub mod error;
-pub mod escape;
 pub mod footer;
 pub mod format;
 mod frame;
@@ -32,3 +31,5 @@ pub mod table;
 pub mod template;
 pub mod terminal;
 pub mod views;
+
+pub use orc_base::escape;

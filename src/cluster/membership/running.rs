@@ -295,7 +295,12 @@ impl RunningNode {
         );
         tasks.spawn(
             "duty condition",
-            crate::duty_condition::run(objects.clone(), record.node.clone(), identity.clock()),
+            crate::duty_condition::run(
+                objects.clone(),
+                record.node.clone(),
+                identity.clock(),
+                engine.dirs().data().to_owned(),
+            ),
         );
         engine.set_overlay_lookup(overlays::lookup(&objects));
         let attached = overlays::advertise(engine.clone(), objects.clone(), record.node.clone());

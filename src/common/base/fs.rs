@@ -73,6 +73,16 @@ fn beside(path: &Path) -> Result<PathBuf> {
     Ok(path.with_file_name(format!(".{name}.{unique}.tmp")))
 }
 
+/// Writes and removes a file, because a file system that has failed may still be listed as writable. A full disk
+/// passes: the daemon runs on one, and reports it as such.
+pub fn check_writable(directory: &Path) -> Result<()> {
+    let path = directory.join(".write-test");
+    match write_atomic(&path, b"test\n", Durability::Volatile).and_then(|()| remove_file(&path)) {
+        Err(error) if error.kind() == Kind::Exhausted => Ok(()),
+        written => written,
+    }
+}
+
 /// Removes what a crash in [`write_atomic`] left in `directory`. Only its owner may call this.
 pub fn remove_leftovers(directory: &Path) -> Result<()> {
     for entry in list(directory)? {

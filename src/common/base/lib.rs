@@ -11,6 +11,7 @@ pub mod commit;
 pub mod dirs;
 pub mod duty;
 pub mod error;
+pub mod escape;
 pub mod failpoint;
 pub mod format;
 pub mod fs;
@@ -27,6 +28,8 @@ pub mod schedule;
 pub mod server;
 pub mod sockets;
 pub mod spelling;
+#[cfg(target_os = "linux")]
+pub mod stall;
 pub mod subnet;
 pub mod task;
 pub mod text;

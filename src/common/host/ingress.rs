@@ -13,6 +13,6 @@ pub mod traffic;
 
 pub use crate::ingress::api::{
     CanaryState, CertificateHandover, CertificateState, ClusterRoutes, Ingress, LocalIngress,
-    RouteChanges, RouteReport, RouteStatus, RoutedService, RoutingProblem, ServiceRoutes,
-    SyncReply, SyncRequest, refused_port_message,
+    RouteChanges, RouteReport, RouteStatus, RoutedService, RoutingProblem, STALLED_PROXY,
+    ServiceRoutes, SyncReply, SyncRequest, refused_port_message,
 };

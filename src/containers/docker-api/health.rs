@@ -31,7 +31,17 @@ pub struct Problem {
     pub cluster: bool,
 }
 
+/// The status of a part of orc that has stalled, or of a source of problems that has missed its deadline.
+pub const NOT_RESPONDING: &str = "NotResponding";
+/// The status of a node that cannot write to its data root.
+pub const NOT_WRITABLE: &str = "NotWritable";
+
 impl Problem {
+    /// Whether orc itself does not work, which makes a diagnosis fail.
+    pub fn is_own_failure(&self) -> bool {
+        [NOT_RESPONDING, NOT_WRITABLE].contains(&self.status.as_str())
+    }
+
     /// For example, `service shop/web`.
     pub fn subject(&self) -> String {
         let slash = if self.project.is_empty() { "" } else { "/" };

@@ -2,16 +2,20 @@
 //!
 //! Stopping the daemon does not stop containers.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
-use orc_base::Result;
+use orc_base::{Context as _, Result};
 use orc_commands::exit::{Failure, OK, Outcome};
 use orc_membership::lock;
 use orc_terminal::out;
 
 use crate::daemon::cli::settings::Settings;
-use crate::daemon::{self, Mode, install};
+use crate::daemon::{self, Mode, install, self_check};
 use orc_cli::connect;
 use orc_cli::endpoint::DaemonEndpoint;
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Run, stop, restart or query the daemon
 #[derive(Debug, Args)]
@@ -145,8 +149,9 @@ impl Daemon {
                 }
             }
             Some(Command::Restart) => {
-                // A bad configuration must not stop the running daemon.
+                // The running daemon must not stop if no other can start.
                 validate(&endpoint)?;
+                check_data_root(&endpoint)?;
                 lock::stop_daemon(&endpoint.dirs()?)?;
                 connect::connect(&endpoint).await?;
                 out::line("restarted");
@@ -162,6 +167,16 @@ impl Daemon {
 
 fn validate(settings: &Settings) -> Result<()> {
     out::warnings(&settings.config()?.warnings);
+    Ok(())
+}
+
+fn check_data_root(settings: &Settings) -> Result<()> {
+    let dirs = settings.config()?.engine.dirs;
+    // Any other user may not stop the daemon, and gets that error.
+    let is_owner = rustix::process::geteuid().is_root() || settings.is_rootless();
+    if is_owner && dirs.data().exists() {
+        self_check::check_writable(dirs.data()).context(|| "the daemon was not restarted")?;
+    }
     Ok(())
 }
 
@@ -187,8 +202,11 @@ async fn status(settings: &Settings) -> Outcome {
         dirs.daemon_log().display().to_string()
     };
     // Connecting would start a stopped service.
-    let responds =
-        (pid.is_some() || !is_service) && connect::connect_if_running(settings).await?.is_some();
+    let connection = async {
+        let late = tokio::time::timeout(STATUS_TIMEOUT, connect::connect_if_running(settings));
+        late.await.unwrap_or(Ok(None))
+    };
+    let responds = (pid.is_some() || !is_service) && connection.await?.is_some();
     let process = pid.map(|pid| format!(", pid {pid}")).unwrap_or_default();
     out::line(&if responds {
         format!("running{process}, socket {}, log {log}", socket.display())

@@ -1,6 +1,6 @@
 //! The process that keeps a rootless daemon's namespaces alive and runs pasta(1) for their outbound traffic.
 //!
-//! It restarts pasta whenever it is not running, so the daemon needs no restart if the host was offline or
+//! It restarts pasta whenever it has exited or is stopped, so the daemon needs no restart if the host was offline or
 //! lacked the package.
 
 use std::fs::File;
@@ -60,9 +60,22 @@ pub(super) fn start(dirs: &Dirs, cgroup: Option<&str>) -> Result<()> {
     Ok(())
 }
 
+fn find_pasta(dirs: &Dirs) -> Option<Pid> {
+    let pid = std::fs::read_to_string(dirs.rootless().join(PASTA_PID)).ok()?;
+    Pid::from_raw(pid.trim().parse().ok()?)
+}
+
+/// The keeper and pasta, each with a name for messages.
+pub(crate) fn processes(dirs: &Dirs) -> [(&'static str, Option<Pid>); 2] {
+    let keeper = find(dirs).unwrap_or_default();
+    [
+        ("the keeper of the rootless namespaces", keeper),
+        ("pasta", find_pasta(dirs)),
+    ]
+}
+
 pub(super) fn stop(dirs: &Dirs) -> Result<()> {
-    let pasta = std::fs::read_to_string(dirs.rootless().join(PASTA_PID)).unwrap_or_default();
-    let pasta = pasta.trim().parse().ok().and_then(Pid::from_raw);
+    let pasta = find_pasta(dirs);
     if let Some(keeper) = find(dirs)? {
         for pid in [keeper].into_iter().chain(pasta) {
             let _ = rustix::process::kill_process(pid, Signal::KILL);
@@ -113,7 +126,12 @@ fn supervise_pasta(directory: &Path) -> Result<()> {
         std::fs::write(PASTA_ERROR, error)?;
         rustix::stdio::dup2_stdout(File::open("/dev/null")?)?;
         // pasta has daemonized, and is a child of this subreaper until it exits.
-        while rustix::process::wait(WaitOptions::empty()).is_ok() {}
+        while let Ok(changed) = rustix::process::wait(WaitOptions::UNTRACED) {
+            // No container has outbound traffic while it is stopped.
+            if let Some((pid, _)) = changed.filter(|(_, status)| status.stopped()) {
+                let _ = rustix::process::kill_process(pid, Signal::KILL);
+            }
+        }
         orc_base::fs::remove_file(PASTA_PID.as_ref())?;
         std::thread::sleep(RETRY_DELAY);
     }

@@ -1,6 +1,6 @@
 //! The events that receivers get.
 
-use orc_base::{Id, Time};
+use orc_base::{Id, Time, escape};
 use orc_docker_api::health::Problem;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -79,6 +79,7 @@ impl Event {
     /// The body of the format `json`.
     pub(crate) fn to_json(&self, sender: &str) -> Value {
         let mut body = json!(self);
+        escape_strings(&mut body);
         body["sender"] = sender.into();
         body["text"] = self.summary(sender).into();
         body
@@ -119,6 +120,38 @@ impl Event {
         } else {
             "on"
         };
-        format!("{title} {scope} {sender}: {subject}: {detail}")
+        escape::line(&format!("{title} {scope} {sender}: {subject}: {detail}")).into_owned()
+    }
+}
+
+/// JSON's own escapes do not help: the receiver decodes them, and may print the text to a terminal.
+fn escape_strings(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = escape::line(text).into_owned(),
+        Value::Array(items) => items.iter_mut().for_each(escape_strings),
+        Value::Object(members) => members.values_mut().for_each(escape_strings),
+        _ => {}
+    }
+}
+
+#[test]
+fn no_format_has_control_characters() {
+    let text = "a\u{1b}[2J\r\n\u{9b}\u{202e}";
+    let release = Release {
+        by: text.into(),
+        ..Release::default()
+    };
+    let problem = problem::new("container", "", text, "Cannot start", text);
+    let escaped = r"a\u{1b}[2J\r\n\u{9b}\u{202e}";
+    for (subject, field) in [
+        (Subject::Problem(problem), "/problem/reason"),
+        (Subject::Release(release), "/release/by"),
+    ] {
+        let event = Event::new(State::Firing, Time::EPOCH, subject);
+        let summary = event.summary("n1");
+        assert!(summary.contains(escaped) && !summary.contains(char::is_control));
+        let body = event.to_json("n1");
+        assert_eq!(body.pointer(field).unwrap(), escaped);
+        assert_eq!(body["text"], summary);
     }
 }

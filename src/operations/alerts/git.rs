@@ -3,6 +3,7 @@
 use orc_docker_api::health::Problem;
 use orc_docker_api::sources::{Source, Sources};
 
+use crate::deadline::{bounded, unread};
 use crate::problem;
 
 /// Those of the `cluster`, or of this host.
@@ -14,8 +15,8 @@ pub(crate) async fn problems(sources: &dyn Sources, cluster: bool) -> Vec<Proble
             ..problem::new("source", "", &source.project, status, &reason)
         })
     };
-    match sources.list().await {
+    match bounded("the Git sources", sources.list()).await {
         Ok(all) => all.iter().filter_map(describe).collect(),
-        Err(error) => vec![problem::unchecked("source", cluster, &error)],
+        Err(error) => vec![unread("source", cluster, &error)],
     }
 }

@@ -7,6 +7,7 @@ use orc_base::Time;
 use orc_docker_api::health::Problem;
 use serde::{Deserialize, Serialize};
 
+use crate::deadline::hides;
 use crate::event::{Event, MAX_OUTBOX, State, Subject};
 use crate::problem;
 use crate::releases::Releases;
@@ -60,10 +61,12 @@ impl Journal {
         now: Instant,
         time: Time,
     ) {
-        let unchecked = problems
+        let is_hidden = |reported| problems.iter().any(|source| hides(source, reported));
+        let hidden = self
+            .reported
             .iter()
-            .filter(|problem| problem.status == problem::UNCHECKED);
-        let unchecked = Vec::from_iter(unchecked.map(|problem| problem.kind.clone()));
+            .filter(|(_, problem)| is_hidden(*problem));
+        let hidden = Vec::from_iter(hidden.map(|(key, _)| key.clone()));
         let problems = problem::grouped(problems)
             .into_iter()
             .map(|problem| Problem {
@@ -94,11 +97,7 @@ impl Journal {
                 return true;
             }
             // The absence of a problem proves nothing while its source cannot be read.
-            if self
-                .reported
-                .get(key)
-                .is_some_and(|problem| unchecked.contains(&problem.kind))
-            {
+            if hidden.contains(key) {
                 *absent_since = None;
                 return true;
             }

@@ -6,13 +6,14 @@
 //! sent.
 //!
 //! ```ignore
-//! let problems = sources.problems().await?;
+//! let problems = sources.problems().await;
 //! let receivers = Receivers::start(&sources, projects, webhooks, data_root, &tasks)?;
 //! ```
 
 mod cluster;
 mod conditions;
 mod data;
+mod deadline;
 mod duties;
 mod event;
 mod failover;
@@ -39,5 +40,5 @@ mod webhook;
 pub use listeners::Listeners;
 pub use projects::Projects;
 pub use receivers::Receivers;
-pub use sources::{ClusterObjects, Sources};
+pub use sources::{ClusterObjects, NodeCheck, Sources};
 pub use webhook::Webhook;

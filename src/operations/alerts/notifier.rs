@@ -125,7 +125,7 @@ impl Notifier {
     }
 
     async fn tick(&mut self) -> Result<()> {
-        let local = self.sources.local_status().await?;
+        let local = self.sources.local_status().await;
         let (cluster_problems, host_problems): (Vec<_>, Vec<_>) = local
             .problems
             .into_iter()
@@ -243,7 +243,7 @@ impl Notifier {
         let mut journal = stored.clone();
         journal.remove(&self.last_delivered_id);
         if self.webhook.wants(Topic::Problems) {
-            problems.extend(self.sources.cluster_problems().await?);
+            problems.extend(self.sources.cluster_problems().await);
         }
         journal = self.updated(journal, Location::Cluster, problems).await;
         let next = journal.next().filter(|_| self.is_due()).cloned();

@@ -1,14 +1,20 @@
 //! Derives the problems of routes, their certificates and their federation, without I/O.
 
-use orc_docker_api::health::Problem;
-use orc_host::ingress::{RouteReport, RouteStatus, refused_port_message};
+use orc_docker_api::health::{NOT_RESPONDING, Problem};
+use orc_host::ingress::{RouteReport, RouteStatus, STALLED_PROXY, refused_port_message};
 
 use crate::problem;
 
 pub(crate) fn problems(report: &RouteReport) -> Vec<Problem> {
-    let shared = report.problems.iter().map(|found| Problem {
-        cluster: found.cluster,
-        ..problem::new("route", "", &found.subject, "Error", &found.reason)
+    let shared = report.problems.iter().map(|found| {
+        let status = match found.subject.as_str() {
+            STALLED_PROXY => NOT_RESPONDING,
+            _ => "Error",
+        };
+        Problem {
+            cluster: found.cluster,
+            ..problem::new("route", "", &found.subject, status, &found.reason)
+        }
     });
     let errors = report.routes.iter().filter_map(route_problem);
     let certificates = report.routes.iter().flat_map(certificate_problems);

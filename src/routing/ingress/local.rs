@@ -9,8 +9,10 @@ mod ports;
 mod proxy;
 mod rollout;
 mod store;
+mod summary;
 mod system;
 mod view;
+mod watchdog;
 
 pub use crate::local::controller::HostIngress;
 pub use crate::local::store::{hook_directory, host_vault};

@@ -52,7 +52,7 @@ impl Control {
         self.call(&Command::Metrics).await
     }
 
-    /// The proxy's process ID, in its own PID namespace.
+    /// The proxy's process ID, in its own PID namespace. The reply shows that all of its threads work.
     pub async fn pid(&self) -> Result<u32> {
         self.call(&Command::Pid).await
     }

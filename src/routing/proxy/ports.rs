@@ -40,7 +40,7 @@ pub struct Options {
 pub(crate) struct Ports {
     options: Options,
     server: Arc<Server>,
-    workers: Arc<Workers>,
+    pub(crate) workers: Arc<Workers>,
     open: BTreeMap<(Port, SocketAddr), (Arc<TcpListener>, JoinHandle<()>)>,
     /// 0 until the internal listener is first needed.
     pub(crate) internal_port: u16,

@@ -185,7 +185,17 @@ impl Process {
                     .map(|(name, shared)| (name, &shared.metrics));
                 self.reply(stream, metrics::encode(routes));
             }
-            Command::Pid => self.reply(stream, std::process::id()),
+            Command::Pid => {
+                let workers = self.ports.workers.respond();
+                self.sessions.spawn(async move {
+                    let reply = async {
+                        workers.await;
+                        protocol::reply(&mut stream, std::process::id()).await
+                    };
+                    let _ = timeout(CONTROL_TIMEOUT, reply).await;
+                    None
+                });
+            }
             Command::Demand => {
                 self.sessions
                     .spawn(report_demand(self.state.clone(), stream));

@@ -44,6 +44,20 @@ impl Workers {
         Ok(Self { threads, next })
     }
 
+    /// Completes once every worker has run a task.
+    pub(crate) fn respond(&self) -> impl Future<Output = ()> + use<> {
+        let tasks = Vec::from_iter(
+            self.threads
+                .iter()
+                .map(|(thread, _)| thread.spawn(async {})),
+        );
+        async move {
+            for task in tasks {
+                let _ = task.await;
+            }
+        }
+    }
+
     /// Assigns tasks to the workers in round-robin order.
     pub(crate) fn spawn(&self, task: impl Future<Output: Send> + Send + 'static) {
         let index = self.next.fetch_add(1, Ordering::Relaxed) % self.threads.len();

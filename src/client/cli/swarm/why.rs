@@ -2,15 +2,16 @@
 
 use clap::Args;
 use orc_base::{Error, Kind, Result};
-use orc_commands::exit::{OK, Outcome};
+use orc_commands::exit::{Failure, OK, Outcome};
 use orc_compose::load::{LoadOptions, load};
 use orc_deploy::connection::Connection;
 use orc_deploy::containers::diagnosis::{Report, explain};
 use orc_deploy::containers::related::Related;
-use orc_docker_api::health::Health as _;
+use orc_docker_api::health::{Health as _, Problem};
 use orc_scheduler::why::Placement;
 use orc_terminal::{escape, out};
 
+use crate::deadline::{self, bounded};
 use crate::kube::flags::ClusterFlags;
 use crate::project::ProjectFlags;
 use crate::session::Session;
@@ -33,13 +34,40 @@ pub(crate) struct Why {
 
 impl Why {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
+        // A user of a kubeconfig may have no access to a daemon.
+        let has_daemon = self.cluster.kubeconfig.is_none()
+            && match deadline::connect(session).await {
+                Err(error) if error.kind() == Kind::Timeout => {
+                    return Err(error.within("connect to the daemon").into());
+                }
+                connected => connected.is_ok(),
+            };
+        let attention = async {
+            if !has_daemon || Connection::is_scoped(session) {
+                return Ok(Vec::new());
+            }
+            session.client().await?.attention().await
+        };
+        let (related, problems) = tokio::join!(
+            bounded(self.explain(session, has_daemon)),
+            bounded(attention)
+        );
+        match related {
+            Ok(related) => print_problems(problems, &related),
+            Err(error) if error.kind() == Kind::Timeout => {
+                // They may say what hangs.
+                let _ = print_problems(problems, &Related::default());
+                Err(error.within(format!("examine {}", self.name)).into())
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Prints the state and the placement.
+    async fn explain(&self, session: &Session, has_daemon: bool) -> Result<Related> {
         let mut report = Report::default();
         let mut is_on_host = false;
-        // A user of a kubeconfig may have no access to a daemon.
-        if self.namespace.is_none()
-            && self.cluster.kubeconfig.is_none()
-            && session.host().await.is_ok()
-        {
+        if self.namespace.is_none() && has_daemon {
             let project = ProjectFlags::for_daemon(&session.endpoint)
                 .load_options(&[])
                 .and_then(|options| {
@@ -86,10 +114,7 @@ impl Why {
                 }
             }
         }
-        if self.cluster.kubeconfig.is_none() && !Connection::is_scoped(session) {
-            print_problems(session, &report.related).await;
-        }
-        Ok(OK)
+        Ok(report.related)
     }
 
     /// Returns one explanation per pod, problems first.
@@ -118,19 +143,22 @@ impl Why {
     }
 }
 
-async fn print_problems(session: &Session, related: &Related) {
-    let Ok(client) = session.client().await else {
-        return;
-    };
-    match client.attention().await {
-        Ok(problems) => {
-            for problem in problems.iter().filter(|problem| related.includes(problem)) {
+/// Fails if a part of orc does not work, since the explanation may then be incomplete.
+fn print_problems(problems: Result<Vec<Problem>>, related: &Related) -> Outcome {
+    match problems {
+        Ok(mut problems) => {
+            problems.retain(|problem| problem.is_own_failure() || related.includes(problem));
+            for problem in &problems {
                 let text = format!("{}: {}", problem.subject(), problem.detail());
                 out::line(&escape::line(&text));
+            }
+            if problems.iter().any(Problem::is_own_failure) {
+                return Err(Failure::silent(1));
             }
         }
         // An older daemon has no such list.
         Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => {}
-        Err(error) => out::warning(&format!("cannot list what needs attention: {error}")),
+        Err(error) => return Err(error.within("list what needs attention").into()),
     }
+    Ok(OK)
 }

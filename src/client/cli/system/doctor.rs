@@ -13,6 +13,7 @@ use orc_host::volume::snapshot::Snapshots as _;
 use orc_terminal::views::info::{lost_address_warning, two_managers_warning};
 use orc_terminal::{escape, out};
 
+use crate::deadline::{self, bounded};
 use crate::session::Session;
 
 /// Check that this host can run containers, and print the fix if not
@@ -20,7 +21,7 @@ use crate::session::Session;
 pub(crate) struct Doctor {}
 
 impl Doctor {
-    /// Exits with 1 if a check fails, meaning that containers would not work.
+    /// Exits with 1 if a check fails, meaning that containers would not work or that a part of orc does not respond.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let checks = match daemon_checks(session).await {
             Ok(checks) => checks,
@@ -47,30 +48,56 @@ impl Doctor {
     }
 }
 
+/// Fails only if there is no connection. A request that fails or hangs is a failed check, and hides no other.
 async fn daemon_checks(session: &Session) -> Result<Vec<Check>> {
-    let host = session.host().await?;
-    let mut checks = match host.diagnose().await {
-        Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => {
-            let error =
-                Error::unsupported("too old to run the checks: run `sudo orc daemon restart`");
-            return Ok(vec![Check::new("daemon", Status::Warning, Err(error))]);
-        }
-        checks => checks?,
-    };
-    checks.extend(
-        ufw::advice(&host.blocked_ports().await?).map(|detail| Check {
-            name: "published ports".into(),
-            status: Status::Warning,
-            detail,
-        }),
+    deadline::connect(session).await?;
+    let (host, ports, attention, cluster) = tokio::join!(
+        bounded(host_checks(session)),
+        bounded(port_checks(session)),
+        bounded(attention_checks(session)),
+        bounded(cluster_checks(session)),
     );
+    let mut checks = Vec::new();
+    for (name, found) in [
+        ("host checks", host),
+        ("published ports", ports),
+        ("problems", attention),
+        ("cluster", cluster),
+    ] {
+        match found {
+            Ok(found) => checks.extend(found),
+            Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => {
+                let error = Error::unsupported(
+                    "the daemon is too old for this check: run `sudo orc daemon restart`",
+                );
+                checks.push(Check::new(name, Status::Warning, Err(error)));
+            }
+            Err(error) => checks.push(Check::new(name, Status::Failed, Err(error))),
+        }
+    }
+    Ok(checks)
+}
+
+async fn host_checks(session: &Session) -> Result<Vec<Check>> {
+    session.host().await?.diagnose().await
+}
+
+async fn port_checks(session: &Session) -> Result<Vec<Check>> {
+    let blocked = session.host().await?.blocked_ports().await?;
+    Ok(Vec::from_iter(ufw::advice(&blocked).map(|detail| Check {
+        name: "published ports".into(),
+        status: Status::Warning,
+        detail,
+    })))
+}
+
+async fn cluster_checks(session: &Session) -> Result<Vec<Check>> {
     let state = session.membership().await?.state().await?;
-    checks.extend(lost_address_warning(&state).map(|detail| Check {
+    let mut checks = Vec::from_iter(lost_address_warning(&state).map(|detail| Check {
         name: "cluster address".into(),
         status: Status::Warning,
         detail,
     }));
-    checks.extend(attention_checks(session).await?);
     checks.extend(redundancy_checks(session, &state).await?);
     if state == LocalState::Inactive && session.endpoint.remote()?.is_none() {
         checks.extend(session.endpoint.local.check_cluster_ports());
@@ -99,18 +126,15 @@ async fn redundancy_checks(session: &Session, state: &LocalState) -> Result<Vec<
     Ok(checks)
 }
 
-/// Reports all that needs attention. Only a node's condition is a failure, because containers work despite the
-/// rest.
+/// Reports all that needs attention. Only a node's condition and orc's own trouble are failures, because containers
+/// work despite the rest.
 async fn attention_checks(session: &Session) -> Result<Vec<Check>> {
-    let problems = match session.client().await?.attention().await {
-        Ok(problems) => problems,
-        Err(error) => {
-            return Ok(vec![Check::new("problems", Status::Warning, Err(error))]);
-        }
-    };
+    let problems = session.client().await?.attention().await?;
     let checks = problems.iter().map(|problem| Check {
         name: problem.subject(),
-        status: if problem.kind == "node" && problem.cluster && problem.status != "Down" {
+        status: if problem.is_own_failure()
+            || problem.kind == "node" && problem.cluster && problem.status != "Down"
+        {
             Status::Failed
         } else {
             Status::Warning

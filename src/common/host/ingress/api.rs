@@ -114,7 +114,15 @@ pub struct RouteReport {
     pub problems: Vec<RoutingProblem>,
 }
 
+/// The [`RoutingProblem::subject`] of a proxy that has stalled.
+pub const STALLED_PROXY: &str = "proxy process";
+
 impl RouteReport {
+    pub fn has_stalled_proxy(&self) -> bool {
+        let mut problems = self.problems.iter();
+        problems.any(|problem| problem.subject == STALLED_PROXY)
+    }
+
     /// Adds a warning that needs attention.
     pub fn add_problem(&mut self, subject: &str, reason: String) {
         self.warnings.push(reason.clone());

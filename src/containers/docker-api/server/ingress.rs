@@ -33,6 +33,10 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
                     .iter_mut()
                     .find(|local_route| local_route.name == peer_route.name);
                 if let Some(local_route) = local_route {
+                    if peer.has_stalled_proxy() {
+                        let note = format!("the proxy of node {node} does not respond");
+                        local_route.notes.push(note);
+                    }
                     local_route.traffic.add(&peer_route.traffic);
                     local_route.refused_ports.extend(&peer_route.refused_ports);
                 }

@@ -1,6 +1,7 @@
 //! Implements the `Ingress` and `LocalIngress` APIs for a host.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -18,9 +19,15 @@ use crate::local::controller::{HostIngress, State, TICK};
 use crate::local::ports;
 use crate::local::store::{Record, Records};
 
+/// After this time, a pod that is stopping is judged by the last known endpoints of the proxy.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
+
 #[async_trait]
 impl Ingress for HostIngress {
     async fn project_routes(&self, project: &str) -> Result<BTreeMap<String, RoutedService>> {
+        if !self.summary().projects.contains(project) {
+            return Ok(BTreeMap::new());
+        }
         let prefix = format!("{project}/");
         let mut state = self.state.lock().await;
         let all = state.records.iter().flat_map(|records| &records.services);
@@ -75,22 +82,132 @@ impl Ingress for HostIngress {
         self.check_conflicts(&state, &records, &changed).await?;
         self.store.save_records(&records).await?;
         state.records = Ok(records);
+        self.publish(&state);
         self.changed.notify_one();
         self.reconcile(&mut state, true).await
     }
 
     async fn routes(&self, _: bool) -> Result<RouteReport> {
+        let mut report = tokio::select! {
+            biased;
+            () = self.watchdog.stalled() => self.summary().stalled_report(),
+            report = self.current_report() => report,
+        };
+        let listening = self.system.ports();
+        for url in report.routes.iter_mut().flat_map(|route| &mut route.urls) {
+            add_port(url, listening);
+        }
+        Ok(report)
+    }
+
+    async fn copy_certificates(
+        &self,
+        project: &str,
+        request: &CertificateHandover,
+    ) -> Result<Vec<String>> {
+        self.hand_over(request)
+            .await
+            .context(|| format!("move the certificates of project {project}"))
+    }
+
+    async fn sync(&self, request: &SyncRequest) -> Result<SyncReply> {
+        if request.routes.is_none() {
+            let _ = tokio::time::timeout(TICK, self.request_waiting.notified()).await;
+        }
+        let mut state = self.state.lock().await;
+        match &request.routes {
+            Some(routes) if *routes != state.cluster => {
+                // Serving them matters more: they may revoke someone's access.
+                if let Err(error) = self.store.save_cluster(routes) {
+                    tracing::warn!(%error, "store the cluster's routes for a restart");
+                    let _ = self.store.save_cluster(&ClusterRoutes::default());
+                }
+                state.cluster = routes.clone();
+                self.changed.notify_one();
+                self.reconcile(&mut state, true).await?;
+            }
+            _ => {
+                state.proxy.refresh_traffic().await;
+                self.publish(&state);
+            }
+        }
+        Ok(SyncReply {
+            version: state.cluster.version.clone(),
+            traffic: state.proxy.traffic.clone(),
+        })
+    }
+}
+
+#[async_trait]
+impl LocalIngress for HostIngress {
+    async fn drain_and_stop(&self, container: &str, stop: BoxFuture<'_, Result<()>>) -> Result<()> {
+        let has_routes = !self.summary().projects.is_empty();
+        if has_routes
+            && let Ok(container) = self.host.inspect_container(container).await
+            && let Some(service) = service_key(&container).filter(|_| container.state.is_running())
+            && self.is_upstream(&service).await
+        {
+            return self.drain(&container.id, stop).await;
+        }
+        stop.await
+    }
+
+    async fn blocked_ports(&self) -> Result<Vec<u16>> {
+        let serves = |scheme: &str| {
+            let summary = self.summary();
+            let mut urls = summary.report.routes.iter().flat_map(|route| &route.urls);
+            urls.any(|url| url.starts_with(scheme))
+        };
+        // HTTPS needs the HTTP port too, for redirects and ACME.
+        let port_count = usize::from(serves("http")) + usize::from(serves("https"));
+        if port_count == 0 {
+            return Ok(Vec::new());
+        }
+        let ports = self.system.ports();
+        self.system.blocked_ports(&ports[..port_count]).await
+    }
+
+    fn addresses(&self) -> [std::net::SocketAddr; 2] {
+        let ip = self.system.address();
+        self.system.ports().map(|port| (ip, port).into())
+    }
+
+    async fn metrics(&self) -> String {
+        tokio::select! {
+            () = self.watchdog.stalled() => String::new(),
+            metrics = self.control.metrics() => metrics.unwrap_or_default(),
+        }
+    }
+}
+
+/// Adds the proxy's port to a URL, unless it is the default of the scheme.
+fn add_port(url: &mut String, [http, https]: [u16; 2]) {
+    for (scheme, port, default) in [("http://", http, 80), ("https://", https, 443)] {
+        if port != default
+            && let Some(end) = url.strip_prefix(scheme).and_then(|rest| rest.find('/'))
+        {
+            url.insert_str(scheme.len() + end, &format!(":{port}"));
+        }
+    }
+}
+
+fn validate_routes(routes: &ServiceRoutes) -> Result<()> {
+    RouteSettings::parse_all(&routes.settings)?;
+    let mut certificates = routes.certificates.iter();
+    certificates.try_for_each(|(name, pair)| {
+        orc_proxy::check_certificate(pair).context(|| format!("secret {name}"))
+    })
+}
+
+impl HostIngress {
+    async fn current_report(&self) -> RouteReport {
         let mut state = self.state.lock().await;
         let failure = self.reconcile(&mut state, true).await.err();
-        let (mut report, cluster) = (state.report.clone(), state.cluster.report.clone());
-        report.routes.extend(cluster.routes);
-        report.ca_certificates.extend(cluster.ca_certificates);
-        report.ca_certificates.sort();
-        report.ca_certificates.dedup();
-        report.warnings.extend(cluster.warnings);
-        for mut problem in cluster.problems {
-            problem.cluster = true;
-            report.problems.push(problem);
+        let mut report = self.summary().report.clone();
+        if failure.is_some() && state.proxy.table().is_none() {
+            for route in &mut report.routes {
+                route.notes.push("the proxy is not running".into());
+            }
         }
         let traffic = &state.proxy.traffic;
         for error in failure
@@ -122,156 +239,44 @@ impl Ingress for HostIngress {
         drop(state);
         let mut port_check = self.ports.lock().await;
         port_check.refresh(endpoints, self.clock.now()).await;
-        let listening = self.system.ports();
         for route in &mut report.routes {
             port_check.annotate(route);
             port_check.annotate_auth(route, &authorizers);
-            route
-                .urls
-                .iter_mut()
-                .for_each(|url| add_port(url, listening));
         }
-        Ok(report)
+        report
     }
 
-    async fn copy_certificates(
-        &self,
-        project: &str,
-        request: &CertificateHandover,
-    ) -> Result<Vec<String>> {
-        self.hand_over(request)
-            .await
-            .context(|| format!("move the certificates of project {project}"))
-    }
-
-    async fn sync(&self, request: &SyncRequest) -> Result<SyncReply> {
-        if request.routes.is_none() {
-            let _ = tokio::time::timeout(TICK, self.request_waiting.notified()).await;
+    /// Whether the proxy sends requests to `PROJECT/SERVICE`.
+    async fn is_upstream(&self, service: &str) -> bool {
+        let (project, _) = service.split_once('/').unwrap_or_default();
+        if !self.summary().projects.contains(project) {
+            return false;
         }
-        let mut state = self.state.lock().await;
-        match &request.routes {
-            Some(routes) if *routes != state.cluster => {
-                // Serving them matters more: they may revoke someone's access.
-                if let Err(error) = self.store.save_cluster(routes) {
-                    tracing::warn!(%error, "store the cluster's routes for a restart");
-                    let _ = self.store.save_cluster(&ClusterRoutes::default());
-                }
-                state.cluster = routes.clone();
-                self.changed.notify_one();
-                self.reconcile(&mut state, true).await?;
-            }
-            _ => state.proxy.refresh_traffic().await,
-        }
-        Ok(SyncReply {
-            version: state.cluster.version.clone(),
-            traffic: state.proxy.traffic.clone(),
-        })
-    }
-}
-
-#[async_trait]
-impl LocalIngress for HostIngress {
-    async fn drain_and_stop(&self, container: &str, stop: BoxFuture<'_, Result<()>>) -> Result<()> {
-        let upstreams = |state: &State| {
-            Some(
-                state
-                    .proxy
-                    .table()?
-                    .upstreams
-                    .keys()
-                    .cloned()
-                    .collect::<Vec<_>>(),
-            )
-        };
-        let upstreams = upstreams(&*self.state.lock().await);
-        if let Some(upstreams) = upstreams
-            && let Ok(container) = self.host.inspect_container(container).await
-            && let Some(service) = service_key(&container).filter(|_| container.state.is_running())
-            && upstreams
-                .iter()
-                .any(|name| name.starts_with(&format!("{service}:")))
-        {
-            return self.drain(&container.id, stop).await;
-        }
-        stop.await
+        let (state, prefix) = (self.state.lock().await, format!("{service}:"));
+        let table = state.proxy.table();
+        table.is_some_and(|table| table.upstreams.keys().any(|name| name.starts_with(&prefix)))
     }
 
-    async fn blocked_ports(&self) -> Result<Vec<u16>> {
-        let state = self.state.lock().await;
-        let serves = |scheme: &str| {
-            let mut routes = state
-                .report
-                .routes
-                .iter()
-                .chain(&state.cluster.report.routes);
-            routes.any(|route| route.urls.iter().any(|url| url.starts_with(scheme)))
-        };
-        // HTTPS needs the HTTP port too, for redirects and ACME.
-        let port_count = usize::from(serves("http")) + usize::from(serves("https"));
-        drop(state);
-        if port_count == 0 {
-            return Ok(Vec::new());
-        }
-        let ports = self.system.ports();
-        self.system.blocked_ports(&ports[..port_count]).await
-    }
-
-    fn addresses(&self) -> [std::net::SocketAddr; 2] {
-        let ip = self.system.address();
-        self.system.ports().map(|port| (ip, port).into())
-    }
-
-    async fn metrics(&self) -> String {
-        self.control.metrics().await.unwrap_or_default()
-    }
-}
-
-/// Adds the proxy's port to a URL, unless it is the default of the scheme.
-fn add_port(url: &mut String, [http, https]: [u16; 2]) {
-    for (scheme, port, default) in [("http://", http, 80), ("https://", https, 443)] {
-        if port != default
-            && let Some(end) = url.strip_prefix(scheme).and_then(|rest| rest.find('/'))
-        {
-            url.insert_str(scheme.len() + end, &format!(":{port}"));
-        }
-    }
-}
-
-fn validate_routes(routes: &ServiceRoutes) -> Result<()> {
-    RouteSettings::parse_all(&routes.settings)?;
-    let mut certificates = routes.certificates.iter();
-    certificates.try_for_each(|(name, pair)| {
-        orc_proxy::check_certificate(pair).context(|| format!("secret {name}"))
-    })
-}
-
-impl HostIngress {
     /// The endpoints to which the proxy may send a request, or has one in flight.
     pub async fn endpoints_in_use(&self) -> Vec<std::net::SocketAddr> {
-        let mut state = self.state.lock().await;
-        if !state.proxy.traffic.draining.is_empty() {
-            state.proxy.refresh_traffic().await;
-        }
-        let table = state.proxy.table().unwrap_or(&state.cluster.table);
-        let routed = table
-            .upstreams
-            .values()
-            .flat_map(|upstream| &upstream.endpoints);
-        routed
-            .chain(&state.proxy.traffic.draining)
-            .copied()
-            .collect()
+        let refresh = async {
+            let mut state = self.state.lock().await;
+            if !state.proxy.traffic.draining.is_empty() {
+                state.proxy.refresh_traffic().await;
+                self.publish(&state);
+            }
+        };
+        let _ = tokio::time::timeout(REFRESH_TIMEOUT, refresh).await;
+        self.summary().endpoints.clone()
     }
 
     /// The IDs of the containers that were stopped for being idle and start on the next request.
-    pub async fn idle_containers(&self) -> Result<BTreeSet<String>> {
-        let state = self.state.lock().await;
-        let records = state.records.as_ref().map_err(Error::unavailable)?;
-        Ok(records
-            .services
-            .values()
-            .flat_map(|record| record.idle.clone())
-            .collect())
+    pub fn idle_containers(&self) -> Result<BTreeSet<String>> {
+        let summary = self.summary();
+        match &summary.error {
+            Some(error) => Err(Error::unavailable(error)),
+            None => Ok(summary.idle.clone()),
+        }
     }
 
     /// Compiles the changed routes after all the routes being served, and checks that the ports they need are

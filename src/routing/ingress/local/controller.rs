@@ -32,8 +32,10 @@ use crate::local::hosts::{HostOwners, Rejections};
 use crate::local::ports::{self, PortCheck};
 use crate::local::proxy::Proxy;
 use crate::local::store::{Records, Store};
+use crate::local::summary::Summary;
 use crate::local::system::HostSystem;
 use crate::local::view::{View, parse_settings};
+use crate::local::watchdog::Watchdog;
 
 pub(super) const TICK: Duration = Duration::from_secs(1);
 const EVENTS: [&str; 8] = [
@@ -59,7 +61,10 @@ pub struct HostIngress {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) store: Store,
     pub(super) control: Control,
+    /// Held while the proxy is called.
     pub(super) state: Mutex<State>,
+    summary: std::sync::Mutex<Summary>,
+    pub(super) watchdog: Arc<Watchdog>,
     /// Has its own lock, because connecting must not delay a change of the table.
     pub(super) ports: Arc<Mutex<PortCheck>>,
     /// Triggers a reconcile.
@@ -95,6 +100,10 @@ pub(super) struct State {
 }
 
 impl State {
+    fn summary(&self) -> Summary {
+        Summary::new(&self.records, &self.report, &self.cluster, &self.proxy)
+    }
+
     fn is_unused(&self) -> bool {
         self.cluster.version.is_empty()
             && self
@@ -123,14 +132,14 @@ impl HostIngress {
         system: Box<dyn HostSystem>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
-        let store = Store::new(dirs);
+        let (store, watchdog) = (Store::new(dirs), Arc::<Watchdog>::default());
         let state = State {
             records: store
                 .load_records()
                 .map_err(|error| error.within("load the routes").to_string()),
             cluster: store.load_cluster(),
             containers: Containers::default(),
-            proxy: Proxy::new(store.socket()),
+            proxy: Proxy::new(store.socket(), watchdog.clone()),
             report: RouteReport::default(),
             rejections: Rejections::new(),
             past_rejections: Rejections::new(),
@@ -141,7 +150,9 @@ impl HostIngress {
         };
         Arc::new(Self {
             control: Control::new(store.socket()),
+            summary: state.summary().into(),
             state: Mutex::new(state),
+            watchdog,
             ports: Arc::default(),
             changed: Notify::new(),
             request_waiting: Notify::new(),
@@ -161,8 +172,22 @@ impl HostIngress {
         self.busy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn summary(&self) -> MutexGuard<'_, Summary> {
+        self.summary.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Brings [`Self::summary`] up to date.
+    pub(super) fn publish(&self, state: &State) {
+        *self.summary() = state.summary();
+    }
+
     /// Runs until dropped. Without routes, it only waits for the first one.
     pub async fn run(self: Arc<Self>) {
+        let watchdog = self.watchdog.run(self.store.socket());
+        tokio::join!(watchdog, self.control_loop());
+    }
+
+    async fn control_loop(self: &Arc<Self>) {
         let (mut events, mut is_stale, mut last_error) = (None, true, None);
         loop {
             let mut state = self.state.lock().await;
@@ -199,6 +224,7 @@ impl HostIngress {
             let is_serving = state.proxy.table().is_some();
             let needs_tick = is_serving || error.is_some() || !state.cluster.version.is_empty();
             last_error = error;
+            self.publish(&state);
             drop(state);
             is_stale = tokio::select! {
                 () = self.changed.notified() => true,
@@ -316,6 +342,7 @@ impl HostIngress {
             report.add_problem("stored routes", error.clone());
         }
         state.report = report;
+        self.publish(state);
         let redirects = state.containers.redirects(&table, &state.cluster.table);
         let challenges = table.challenges.clone();
         merge(&mut table, cluster);
@@ -324,6 +351,7 @@ impl HostIngress {
             table.callers = state.containers.callers();
         }
         state.proxy.apply(table, &*self.system).await?;
+        self.publish(state);
         state.issuer.set_served(&challenges);
         if state.has_redirects || !redirects.is_empty() {
             state.has_redirects = true;

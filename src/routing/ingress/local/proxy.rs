@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Context as _, Error, Kind, Result};
@@ -11,6 +12,7 @@ use orc_host::ingress::traffic::Traffic;
 use orc_proxy::Control;
 
 use crate::local::system::HostSystem;
+use crate::local::watchdog::Watchdog;
 
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 const START_POLL: Duration = Duration::from_millis(5);
@@ -18,6 +20,7 @@ const START_POLL: Duration = Duration::from_millis(5);
 pub(super) struct Proxy {
     socket: PathBuf,
     control: Control,
+    watchdog: Arc<Watchdog>,
     /// `None` while the state of the running proxy is unknown.
     applied: Option<RouteTable>,
     pub(super) traffic: Traffic,
@@ -26,15 +29,22 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    pub(super) fn new(socket: PathBuf) -> Self {
+    pub(super) fn new(socket: PathBuf, watchdog: Arc<Watchdog>) -> Self {
         let control = Control::new(socket.clone());
         Self {
             socket,
             control,
+            watchdog,
             applied: None,
             delegated: None,
             traffic: Traffic::default(),
         }
+    }
+
+    /// No call through it outlasts a proxy that stalls.
+    fn control(&self) -> &Control {
+        self.watchdog.check();
+        &self.control
     }
 
     /// The table that is being served.
@@ -47,7 +57,7 @@ impl Proxy {
     /// Reads the counters. A proxy that does not respond is started again by the next [`Self::apply`].
     pub(super) async fn refresh_traffic(&mut self) {
         if self.table().is_some() {
-            match self.control.traffic().await {
+            match self.control().traffic().await {
                 Ok(traffic) => self.traffic = traffic,
                 Err(error) => {
                     tracing::warn!(%error, "the proxy does not respond");
@@ -67,7 +77,7 @@ impl Proxy {
             .is_some_and(|table| !table.routes.is_empty());
         if table.routes.is_empty() {
             self.traffic = Traffic::default();
-            match self.control.stop().await {
+            match self.control().stop().await {
                 Err(error) if error.kind() != Kind::Unavailable => return Err(error),
                 _ => {}
             }
@@ -75,7 +85,14 @@ impl Proxy {
             if !is_running {
                 self.start(system).await.context(|| "start the proxy")?;
             }
-            self.traffic = self.control.configure(&table).await?;
+            self.traffic = match self.control().configure(&table).await {
+                // It has exited or was killed meanwhile.
+                Err(error) if error.kind() == Kind::Unavailable => {
+                    self.start(system).await.context(|| "start the proxy")?;
+                    self.control().configure(&table).await?
+                }
+                configured => configured?,
+            };
         }
         self.applied = Some(table);
         Ok(())
@@ -133,14 +150,14 @@ impl Proxy {
     /// Adopts the running proxy if it is current; otherwise spawns a new one, which after an upgrade takes
     /// over the old one's ports.
     async fn start(&self, system: &dyn HostSystem) -> Result<()> {
-        let old = self.control.pid().await.ok();
+        let old = self.control().pid().await.ok();
         if old.is_some_and(|pid| system.is_current_proxy(pid, &self.socket)) {
             return Ok(());
         }
         system.spawn_proxy(&self.socket)?;
         let started = async {
             while self
-                .control
+                .control()
                 .pid()
                 .await
                 .ok()

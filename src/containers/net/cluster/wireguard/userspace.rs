@@ -1,7 +1,7 @@
 //! The daemon's side of user-space WireGuard: the TUN device, and starting and configuring [`super::process`].
 //!
 //! The device is persistent, so its route stays and drops packets while no process serves it. The daemon opens all
-//! descriptors, so the process needs no privileges.
+//! descriptors, so the process needs no privileges. One that stalls is killed, and then replaced like one that exited.
 
 use std::fmt;
 use std::fs::File;
@@ -10,23 +10,24 @@ use std::net::UdpSocket;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::task::Tasks;
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, stall};
 use rustix::net::sockopt;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 
 use super::Device;
-use super::process::Configuration;
+use super::process::{Configuration, SUBCOMMAND};
 use crate::kernel::route::{self, Rtnetlink};
 
 const SOCKET: &str = "wireguard.sock";
 /// How long the process may take to start and acknowledge a configuration.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A process that is exiting may still hold the device and the port.
 const MAX_OPEN_ATTEMPTS: usize = 50;
 const OPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -80,29 +81,72 @@ impl Userspace {
         let launcher = self.launcher.as_ref().ok_or_else(|| {
             Error::unsupported("this kernel has no WireGuard: run `modprobe wireguard`")
         })?;
-        // The path of a socket is limited to 108 bytes.
         let directory = File::open(&launcher.directory)?;
-        let socket = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
+        let socket = socket_path(&directory);
         let binary = std::fs::metadata("/proc/self/exe")?;
         let configuration = Configuration {
             program: (binary.dev(), binary.ino()),
             device,
         };
-        self.watcher = None;
+        let _runtime = self.runtime.enter();
+        // It starts first, because the running process may have stalled already.
+        let watcher = self.watcher.insert(Tasks::default());
+        let watchdog = kill_when_stalled(directory.try_clone()?, Identity::new(interface)?);
+        watcher.spawn("wireguard-watchdog", watchdog);
         let control = send(&socket, &configuration).or_else(|_| {
             start(launcher, &socket, interface, &configuration.device)?;
             send(&socket, &configuration).context(|| "configure the WireGuard process")
         })?;
-        let _runtime = self.runtime.enter();
         control.set_nonblocking(true)?;
         let mut control = tokio::net::UnixStream::from_std(control)?;
-        let (exited, watcher) = (self.exited.clone(), Tasks::default());
+        let exited = self.exited.clone();
         watcher.spawn("wireguard-watch", async move {
             let _ = control.read(&mut [0]).await;
             exited.notify_one();
         });
-        self.watcher = Some(watcher);
         Ok(())
+    }
+}
+
+/// The path of a socket is limited to 108 bytes.
+fn socket_path(directory: &File) -> String {
+    format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd())
+}
+
+/// Tells this daemon's process from others by its TUN device.
+#[derive(Clone)]
+struct Identity {
+    namespace: PathBuf,
+    /// A line of the device's `fdinfo`.
+    interface: String,
+}
+
+impl Identity {
+    fn new(interface: &str) -> Result<Self> {
+        Ok(Self {
+            namespace: std::fs::read_link("/proc/thread-self/ns/net")?,
+            interface: format!("iff:\t{interface}"),
+        })
+    }
+
+    fn matches(&self, process: &Path) -> bool {
+        let device = std::fs::read_to_string(process.join("fdinfo/0")).unwrap_or_default();
+        device.lines().any(|line| line == self.interface)
+            && std::fs::read_link(process.join("ns/net")).is_ok_and(|own| own == self.namespace)
+    }
+}
+
+async fn kill_when_stalled(directory: File, identity: Identity) {
+    let find = move || stall::find(&[SUBCOMMAND], |process| identity.matches(process));
+    loop {
+        tokio::time::sleep(PING_INTERVAL).await;
+        // The process closes a connection that has no configuration, in the loop that also moves the packets.
+        let ping = async {
+            let mut stream = tokio::net::UnixStream::connect(socket_path(&directory)).await?;
+            stream.shutdown().await?;
+            stream.read(&mut [0]).await
+        };
+        stall::kill_unless_answered("the WireGuard process", ping, find.clone(), drop).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Escapes untrusted text for display on a terminal.
+//! Escapes untrusted text for display on a terminal or in an alert.
 //!
 //! Names, labels and messages come from images, registries and Compose files. They must not be able to move
 //! the cursor, set the title or hide other output, so control characters and bidirectional overrides are
