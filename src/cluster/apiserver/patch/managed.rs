@@ -222,7 +222,11 @@ pub(crate) fn apply(
         .collect();
     let merged = typed::merge(shape, &live_value, &config_value);
     let merged = match &previous {
-        Some(previous) => prune(shape, &merged, &others, &entry, &previous.fields),
+        // Merging again restores a list that the manager applies as empty.
+        Some(previous) => {
+            let pruned = prune(shape, &merged, &others, &entry, &previous.fields);
+            typed::merge(shape, &pruned, &config_value)
+        }
         None => merged,
     };
     let mut difference = typed::compare(shape, &live_value, &merged);
@@ -295,19 +299,25 @@ fn prune(
     previous: &FieldSet,
 ) -> Value {
     let with_parents = |set: &FieldSet| typed::with_parents(shape, set);
-    let removed = typed::without(shape, merged, &with_parents(previous));
-    let owned = others
-        .iter()
-        .fold(entry.fields.clone(), |set, other| set.union(&other.fields));
+    let entries = || others.iter().chain([entry]);
+    // A struct or map that a manager applies as empty, such as `emptyDir: {}`, outlives its last field.
+    let applied = entries()
+        .filter(|entry| entry.applied)
+        .fold(FieldSet::default(), |set, entry| set.union(&entry.fields));
+    let without = |fields: &FieldSet| typed::without(shape, merged, fields, &applied);
+    let mut owned = entries().fold(FieldSet::default(), |set, entry| set.union(&entry.fields));
+    // No manager owns these, but they keep `metadata` from being removed with its last owned field.
+    for path in UNOWNED_FIELDS {
+        owned.insert(&Vec::from_iter(path.iter().map(ToString::to_string)));
+    }
     let in_merged = with_parents(&typed::fields(shape, merged));
-    let in_removed = with_parents(&typed::fields(shape, &removed));
+    let in_removed = with_parents(&typed::fields(shape, &without(&with_parents(previous))));
     let removable = in_merged.difference(&in_removed.union(&with_parents(&owned)));
-    let with_owned = typed::without(shape, merged, &removable);
-    let in_owned = with_parents(&typed::fields(shape, &with_owned));
+    let in_owned = with_parents(&typed::fields(shape, &without(&removable)));
     let removable = in_merged
         .difference(&in_owned)
         .intersection(&with_parents(previous));
-    typed::without(shape, merged, &removable)
+    without(&removable)
 }
 
 /// Removes the fields that belong to another subresource.

@@ -265,9 +265,10 @@ fn merge_at(shapes: &Shapes, shape: Option<&Shape>, first: &Value, second: &Valu
     }
 }
 
-/// Removes the given fields from a value. Containers that become empty are removed too.
-pub(crate) fn without(shape: &Shape, value: &Value, removed: &FieldSet) -> Value {
-    remove_fields(shapes(), Some(shape), value, removed).unwrap_or_else(|| json!({}))
+/// Removes the given fields from a value. Containers that become empty are removed too, except for the structs
+/// and maps in `kept`.
+pub(crate) fn without(shape: &Shape, value: &Value, removed: &FieldSet, kept: &FieldSet) -> Value {
+    remove_fields(shapes(), Some(shape), value, removed, Some(kept)).unwrap_or_else(|| json!({}))
 }
 
 fn remove_fields(
@@ -275,29 +276,30 @@ fn remove_fields(
     shape: Option<&Shape>,
     value: &Value,
     removed: &FieldSet,
+    kept: Option<&FieldSet>,
 ) -> Option<Value> {
+    let child = |element: &str, shape, value: &Value| match removed.children.get(element) {
+        Some(set) if set.member => None,
+        Some(set) => {
+            let kept = kept.and_then(|kept| kept.children.get(element));
+            remove_fields(shapes, shape, value, set, kept)
+        }
+        None => Some(value.clone()),
+    };
     match traversal(shapes, shape, value) {
         Traversal::Leaf => Some(value.clone()),
         Traversal::Object(shape) => {
             let mut result = Map::new();
             for (name, value) in value.as_object().into_iter().flatten() {
-                let remaining = match removed.children.get(&field_element(name)) {
-                    Some(set) if set.member => None,
-                    Some(set) => remove_fields(shapes, shapes.child(shape, name), value, set),
-                    None => Some(value.clone()),
-                };
+                let remaining = child(&field_element(name), shapes.child(shape, name), value);
                 result.extend(remaining.map(|remaining| (name.clone(), remaining)));
             }
-            (!result.is_empty()).then(|| result.into())
+            (!result.is_empty() || kept.is_some_and(|kept| kept.member)).then(|| result.into())
         }
         Traversal::List(item, merging) => {
             let mut result = Vec::new();
             for (element, value) in items(merging, value) {
-                result.extend(match removed.children.get(&element) {
-                    Some(set) if set.member => None,
-                    Some(set) => remove_fields(shapes, Some(item), value, set),
-                    None => Some(value.clone()),
-                });
+                result.extend(child(&element, Some(item), value));
             }
             (!result.is_empty()).then(|| result.into())
         }
