@@ -10,7 +10,7 @@ use orc_base::{Clock, Error, Result, Time};
 
 use crate::auth::jwt::{BoundObject, Claims, Keys};
 use orc_kube::Reason;
-use orc_kube::pki::ca::BACKDATE;
+use orc_kube::pki::ca::issue_time;
 use orc_kube::pki::identity::ADMIN_GROUP;
 use orc_kube::pki::peer::Peer;
 use orc_kube::pki::trust::PeerCheck;
@@ -152,7 +152,7 @@ pub(crate) fn revocable_since(peer: &Peer) -> Option<Time> {
     let is_admin_file = name != credentials::SOCKET_SUBJECT
         && (name == credentials::ADMIN_USER || admin_credential(peer).is_some());
     let is_revocable = peer.organizations.is_empty() || is_admin_file;
-    (peer.node.is_none() && is_revocable).then(|| peer.not_before.plus(BACKDATE))
+    (peer.node.is_none() && is_revocable).then(|| issue_time(peer))
 }
 
 /// The user and the ID, if this is an administrator's file.

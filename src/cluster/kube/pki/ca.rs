@@ -24,10 +24,14 @@ use crate::pki::token::Digest;
 pub const ROOT_VALIDITY: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// The default validity period of a node certificate.
 pub const DEFAULT_NODE_VALIDITY: Duration = Duration::from_secs(30 * 86_400);
-/// The shortest validity period that may be requested.
+/// The shortest validity period of a node's or an administrator's certificate.
 pub const MIN_VALIDITY: Duration = Duration::from_secs(3600);
 /// Certificates are backdated by this much to tolerate clock skew.
 pub const BACKDATE: Duration = Duration::from_secs(3600);
+/// The same for the certificate of a CertificateSigningRequest, as with Kubernetes' signer.
+const USER_BACKDATE: Duration = Duration::from_secs(300);
+/// The serial of such a certificate has this length and no other has, which tells how far it is backdated.
+const USER_SERIAL_BYTES: usize = 18;
 const MAX_CSR_BYTES: usize = 16 * 1024;
 
 /// A root certificate and its key.
@@ -49,7 +53,7 @@ impl CertificateAuthority {
     pub fn create(cluster: &str, now: Time) -> Result<Self> {
         let key = new_key()?;
         // Each root gets a distinct name, so that the two cannot be confused during a rotation.
-        let serial = random_serial();
+        let serial = random_serial::<16>();
         let name = format!("orc {cluster} {:02x}{:02x}", serial[0], serial[1]);
         let params = ca_params(&name, 1, now, ROOT_VALIDITY);
         let certificate = params
@@ -184,13 +188,11 @@ impl CertificateAuthority {
                 &"the subject needs a common name, and no name may begin with `system:`",
             ));
         }
-        self.certify(
-            None,
-            &verified.public_key,
-            &Subject::User { name, groups },
-            now,
-            validity.max(MIN_VALIDITY),
-        )
+        let mut params = leaf_params(&Subject::User { name, groups }, now, validity)
+            .context(|| "create certificate")?;
+        params.not_before += BACKDATE.saturating_sub(USER_BACKDATE);
+        let serial = random_serial::<USER_SERIAL_BYTES>();
+        self.sign_leaf(params, &serial, &verified.public_key)
     }
 
     /// Generates a key and its certificate, for cases without a signing request such as the administrator's
@@ -239,14 +241,32 @@ impl CertificateAuthority {
                 "certificate validity must be at least 1 hour",
             ));
         }
-        let mut params = leaf_params(subject, now, validity).context(|| "create certificate")?;
+        let params = leaf_params(subject, now, validity).context(|| "create certificate")?;
         let serial = previous.map_or_else(Serial::first, Serial::next);
-        params.serial_number = Some(SerialNumber::from_slice(&serial.generate()));
+        self.sign_leaf(params, &serial.generate(), key)
+    }
+
+    fn sign_leaf(
+        &self,
+        mut params: CertificateParams,
+        serial: &[u8],
+        key: &impl PublicKeyData,
+    ) -> Result<String> {
+        params.serial_number = Some(SerialNumber::from_slice(serial));
         params.use_authority_key_identifier_extension = true;
         let signed = params
             .signed_by(key, &self.issuer)
             .map_err(|error| rcgen_error(&error))?;
         Ok(signed.pem())
+    }
+}
+
+/// When a certificate of the cluster's CA was signed.
+pub fn issue_time(peer: &Peer) -> Time {
+    if peer.serial.len() == 2 * USER_SERIAL_BYTES {
+        peer.not_before.plus(USER_BACKDATE)
+    } else {
+        peer.not_before.plus(BACKDATE)
     }
 }
 
@@ -338,7 +358,7 @@ fn leaf_params(subject: &Subject, now: Time, validity: Duration) -> Result<Certi
 
 fn ca_params(name: &str, path_length: u8, now: Time, validity: Duration) -> CertificateParams {
     let mut params = params(name, now, validity);
-    params.serial_number = Some(SerialNumber::from_slice(&random_serial()));
+    params.serial_number = Some(SerialNumber::from_slice(&random_serial::<16>()));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(path_length));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
@@ -360,9 +380,9 @@ fn new_key() -> Result<KeyPair> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| rcgen_error(&error))
 }
 
-/// Sixteen random bytes that form a positive DER integer.
-fn random_serial() -> [u8; 16] {
-    let mut serial = random_bytes::<16>();
+/// Random bytes that form a positive DER integer of the same length.
+fn random_serial<const N: usize>() -> [u8; N] {
+    let mut serial = random_bytes::<N>();
     serial[0] = serial[0] & 0x7f | 0x40;
     serial
 }
@@ -397,6 +417,26 @@ mod tests {
             identity: NodeIdentity::new("c1", "n1", role).unwrap(),
             names: vec![AltName::Address([10, 0, 0, 1].into())],
         }
+    }
+
+    #[test]
+    fn a_user_gets_the_requested_lifetime_and_a_known_time_of_issue() {
+        let ca = CertificateAuthority::create("c1", noon()).unwrap();
+        let (request, _) = new_user_csr("u").unwrap();
+        let signed = ca.sign_user(&request, noon(), Duration::from_secs(600));
+        let peer = Peer::from_pem(&signed.unwrap()).unwrap();
+        assert_eq!(peer.not_before, "2026-11-21T11:55:00Z".parse().unwrap());
+        assert_eq!(peer.not_after, "2026-11-21T12:10:00Z".parse().unwrap());
+        assert_eq!(issue_time(&peer), noon());
+        // The form of an administrator's certificate, and of all users' up to 0.4.0.
+        let subject = Subject::User {
+            name: "u".into(),
+            groups: Vec::new(),
+        };
+        let issued = ca.issue(&subject, noon(), MIN_VALIDITY).unwrap();
+        let peer = Peer::from_pem(&issued.certificate).unwrap();
+        assert_eq!(peer.not_before, "2026-11-21T11:00:00Z".parse().unwrap());
+        assert_eq!(issue_time(&peer), noon());
     }
 
     #[test]
