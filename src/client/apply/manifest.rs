@@ -20,8 +20,8 @@ pub struct Manifest {
     pub document: Option<Document>,
     /// From the conversion of a Marathon app.
     pub warnings: Vec<String>,
-    /// On a Marathon app's Deployment: the object that an earlier version of the app may have left.
-    pub(crate) obsolete: Option<Target>,
+    /// On a Marathon app's Deployment: the objects that an earlier version of the app may have left.
+    pub(crate) obsolete: Vec<Target>,
 }
 
 /// The namespace for objects that specify none.
@@ -40,7 +40,7 @@ impl Manifest {
             object,
             document: None,
             warnings: Vec::new(),
-            obsolete: None,
+            obsolete: Vec::new(),
         })
     }
 
@@ -177,8 +177,10 @@ fn app_manifests(app: Lowered, document: &Document) -> Vec<Manifest> {
     if let Some(workload) = all.first_mut() {
         let namespace = workload.object.namespace();
         workload.obsolete = app
-            .obsolete_service
-            .map(|name| Target::new(&kinds::SERVICE, namespace, &name));
+            .obsolete_services
+            .iter()
+            .map(|name| Target::new(&kinds::SERVICE, namespace, name))
+            .collect();
         let name = workload.display_name();
         workload.warnings =
             Vec::from_iter(app.warnings.iter().map(|text| format!("{name}: {text}")));
@@ -239,7 +241,7 @@ fn parse_manifest(
         object,
         document: Some(document),
         warnings: Vec::new(),
-        obsolete: None,
+        obsolete: Vec::new(),
     })
 }
 

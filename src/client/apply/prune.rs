@@ -65,10 +65,11 @@ pub async fn remove_obsolete(
     dry_run: bool,
 ) -> Result<Vec<String>, Status> {
     let mut removed = Vec::new();
-    for app in manifests {
-        let Some(target) = app.obsolete.as_ref().filter(|_| is_selected(app)) else {
-            continue;
-        };
+    let mut candidates = Vec::new();
+    for app in manifests.iter().filter(|app| is_selected(app)) {
+        candidates.extend(app.obsolete.iter().map(|target| (app, target)));
+    }
+    for (app, target) in candidates {
         let found = send::current(objects, target).await?;
         let is_obsolete = found.is_some_and(|found| found.label(APP) == app.object.label(APP))
             && manifests.iter().all(|other| other.target() != *target);

@@ -27,8 +27,8 @@ pub const VERSION: &str = "orc.dev/marathon-version";
 pub struct Lowered {
     /// The Deployment is the first.
     pub objects: Vec<Object>,
-    /// The Service that only other versions of the app have.
-    pub obsolete_service: Option<String>,
+    /// The Services that only other versions of the app have.
+    pub obsolete_services: Vec<String>,
     pub warnings: Vec<Invalid>,
 }
 
@@ -72,26 +72,21 @@ pub fn lower(app: &App, namespace: &str, budget: &mut Budget) -> Result<Lowered,
         object("v1", "Service", &name, json!(headless)),
     ];
     objects[0].set(&["metadata", "annotations", APP], definition);
-    let published = ports::service_ports(&ports);
-    let obsolete_service = published.is_empty().then(|| published_service_name(&name));
-    if !published.is_empty() {
+    let published = ports::node_ports(&ports);
+    // Up to 0.4.0, this Service opened the service ports. An update of it would keep their numbers.
+    let former = published_service_name(&name);
+    let host_ports = format!("{}hostports", former.trim_end_matches("published"));
+    let mut obsolete_services = vec![former];
+    if published.is_empty() {
+        obsolete_services.push(host_ports);
+    } else {
         let spec = ServiceSpec {
             type_: Some("NodePort".into()),
             selector: labels,
             ports: Some(published),
             ..Default::default()
         };
-        let mut service = object("v1", "Service", &published_service_name(&name), json!(spec));
-        // With this label, a port may be outside the range of node ports.
-        let owner: String = orc_swarm::names::docker_name(namespace, &name)
-            .chars()
-            .take(63)
-            .collect();
-        service.set(
-            &["metadata", "labels", orc_swarm::keys::SERVICE],
-            owner.trim_end_matches(['-', '_']),
-        );
-        objects.push(service);
+        objects.push(object("v1", "Service", &host_ports, json!(spec)));
     }
     for object in &objects {
         for part in ["metadata", "spec"] {
@@ -102,7 +97,7 @@ pub fn lower(app: &App, namespace: &str, budget: &mut Budget) -> Result<Lowered,
     }
     Ok(Lowered {
         objects,
-        obsolete_service,
+        obsolete_services,
         warnings,
     })
 }

@@ -1,8 +1,8 @@
 //! An app's ports.
 //!
 //! All pods of a Deployment have the same spec, so a task cannot get a random host port. It gets a network
-//! namespace instead, and the app's service port, which is open on every node, stands in for the host port.
-//! A port to which Marathon-LB would restrict access is not opened.
+//! namespace instead, and a random node port stands in for the host port, unless Marathon-LB would restrict access
+//! to it. A service port is only metadata.
 
 use k8s_openapi::api::core::v1::ServicePort;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -20,8 +20,10 @@ pub struct Port<'a> {
     pub container: u16,
     /// A fixed host port.
     pub host: Option<u16>,
-    /// The requested node port, or 0 for any. `None` if the port is not published.
-    pub(crate) service: Option<u16>,
+    /// The service port, unless the app leaves its choice to Marathon.
+    pub service: Option<u16>,
+    /// Whether a node port stands in for a random host port.
+    is_published: bool,
     /// The label that keeps it from being published.
     closed_by: Option<&'a str>,
     protocols: &'static [&'static str],
@@ -34,20 +36,20 @@ pub fn ports(app: &App) -> Vec<Port<'_>> {
             name: definition.name.as_deref(),
             container: host.unwrap_or(0),
             host,
-            service: host.is_none().then_some(definition.port),
+            service: Some(definition.port).filter(|port| *port != 0),
+            is_published: host.is_none(),
             closed_by: None,
             protocols: protocols(definition.protocol),
         }
     });
     let mappings = app.container.port_mappings.iter().flatten().map(|mapping| {
         let host = mapping.host_port.filter(|port| *port != 0);
-        let is_published = mapping.host_port == Some(0)
-            || mapping.service_port != 0 && Some(mapping.service_port) != host;
         Port {
             name: mapping.name.as_deref(),
             container: mapping.container_port,
             host,
-            service: is_published.then_some(mapping.service_port),
+            service: Some(mapping.service_port).filter(|port| *port != 0),
+            is_published: mapping.host_port == Some(0),
             closed_by: None,
             protocols: protocols(mapping.protocol),
         }
@@ -61,10 +63,8 @@ pub fn ports(app: &App) -> Vec<Port<'_>> {
         port.container = port.host.unwrap_or(dynamic);
     }
     for (index, port) in all.iter_mut().enumerate() {
-        port.closed_by = port.service.and_then(|_| restriction(app, index));
-        if port.closed_by.is_some() {
-            port.service = None;
-        }
+        port.closed_by = restriction(app, index).filter(|_| port.is_published);
+        port.is_published &= port.closed_by.is_none();
     }
     all
 }
@@ -123,7 +123,7 @@ pub(crate) fn configure(builder: &mut PodBuilder, app: &App, ports: &[Port<'_>])
             "host mode with random ports is not supported, so each task gets its own network: listen on $PORT0, or list the ports in portDefinitions and set requirePorts",
         ));
     }
-    if ports.iter().any(|port| port.service.is_some()) {
+    if ports.iter().any(|port| port.is_published) {
         let field = if app.port_definitions.is_some() {
             "portDefinitions"
         } else {
@@ -131,14 +131,14 @@ pub(crate) fn configure(builder: &mut PodBuilder, app: &App, ports: &[Port<'_>])
         };
         builder.warnings.push(Invalid::new(
             field,
-            "service ports are open on every node: the label HAPROXY_GROUP=internal closes them",
+            "a random host port is the same on every node, and the label HAPROXY_GROUP=internal closes it",
         ));
     }
     let mut numbers = Vec::new();
     for (index, port) in ports.iter().enumerate() {
         if let Some(label) = port.closed_by {
             let message = format!(
-                "cannot be enforced, so the service port stays closed: inside the cluster, connect to {}:{}",
+                "cannot be enforced, so the host port stays closed: inside the cluster, connect to {}:{}",
                 app.id.object_name(),
                 port.container
             );
@@ -167,19 +167,19 @@ pub(crate) fn configure(builder: &mut PodBuilder, app: &App, ports: &[Port<'_>])
     }
 }
 
-/// Their names end in the port's index.
-pub(crate) fn service_ports(ports: &[Port<'_>]) -> Vec<ServicePort> {
+/// The node ports that stand in for random host ports. Their names end in the port's index.
+pub(crate) fn node_ports(ports: &[Port<'_>]) -> Vec<ServicePort> {
     let mut all = Vec::new();
     for (index, port) in ports.iter().enumerate() {
-        let Some(requested) = port.service else {
+        if !port.is_published {
             continue;
-        };
+        }
         all.extend(port.protocols.iter().map(|protocol| ServicePort {
             name: Some(format!("{protocol}-{index}")),
             protocol: Some(protocol.to_ascii_uppercase()),
             port: port.container.into(),
             target_port: Some(IntOrString::Int(port.container.into())),
-            node_port: (requested != 0).then_some(requested.into()),
+            node_port: None,
             app_protocol: None,
         }));
     }

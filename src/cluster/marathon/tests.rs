@@ -113,7 +113,7 @@ fn fields_without_effect_are_warned_about_by_name() {
 }
 
 #[test]
-fn restricted_service_ports_stay_closed() {
+fn restricted_host_ports_stay_closed() {
     for (labels, open) in [
         (json!({ "HAPROXY_GROUP": "external" }), json!([81, 82])),
         (json!({ "HAPROXY_GROUP": "internal" }), json!([])),
@@ -144,8 +144,35 @@ fn restricted_service_ports_stay_closed() {
             .objects
             .iter()
             .flat_map(|object| object.list(&["spec", "ports"]));
-        let numbers: Value = ports.map(|port| port["nodePort"].clone()).collect();
+        let defined = |port: &Value| if port["name"] == "tcp-0" { 81 } else { 82 };
+        let numbers: Value = ports.map(defined).collect();
         assert_eq!(numbers, open, "{labels}");
+    }
+}
+
+#[test]
+fn a_service_port_opens_nothing() {
+    for (mode, host_port, has_random_port) in [
+        ("container", json!(null), false),
+        ("container/bridge", json!(8080), false),
+        ("container/bridge", json!(0), true),
+        ("container/bridge", json!(null), true),
+    ] {
+        let mapping = json!({ "containerPort": 80, "hostPort": host_port, "servicePort": 10080 });
+        let app = convert(
+            &json!({ "networks": [{ "mode": mode }], "portDefinitions": null, "requirePorts": false, "container": { "portMappings": [mapping] } }),
+        );
+        let ports = app
+            .objects
+            .iter()
+            .flat_map(|object| object.list(&["spec", "ports"]));
+        let ports = Vec::from_iter(ports.map(|port| port["nodePort"].as_u64()));
+        assert_eq!(
+            ports,
+            Vec::from_iter(has_random_port.then_some(None)),
+            "{mode} {host_port}"
+        );
+        assert!(app.obsolete_services.contains(&"web-published".to_owned()));
     }
 }
 

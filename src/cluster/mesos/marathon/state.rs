@@ -149,7 +149,7 @@ impl StoredApp {
     }
 
     /// The node ports, by the index of the app's port.
-    pub(super) fn service_ports(&self) -> BTreeMap<usize, u16> {
+    pub(super) fn node_ports(&self) -> BTreeMap<usize, u16> {
         let ports = self
             .services
             .iter()

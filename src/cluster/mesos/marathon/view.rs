@@ -24,9 +24,12 @@ pub(super) fn definition(stored: &StoredApp) -> Value {
         .iter_mut()
         .flatten()
         .map(|mapping| &mut mapping.service_port);
-    let node_ports = stored.service_ports();
+    let node_ports = stored.node_ports();
     for (index, port) in definitions.chain(mappings).enumerate() {
-        *port = node_ports.get(&index).copied().unwrap_or(*port);
+        // Marathon chooses a service port for an app that has none.
+        if *port == 0 {
+            *port = node_ports.get(&index).copied().unwrap_or_default();
+        }
     }
     let (mut value, version) = (app.to_json(), stored.history.version.as_str());
     value["version"] = version.into();
@@ -96,13 +99,13 @@ pub(super) fn merged(mut value: Value, more: Value) -> Value {
 
 pub(super) fn task(stored: &StoredApp, pod: &Object) -> Value {
     let id = stored.task_id(pod);
-    let node_ports = stored.service_ports();
+    let node_ports = stored.node_ports();
     let reachable = ports(&stored.app)
         .into_iter()
         .enumerate()
         .filter_map(|(index, port)| {
-            let service = node_ports.get(&index).copied();
-            port.host.or(service).zip(service.or(port.host))
+            let host = port.host.or(node_ports.get(&index).copied())?;
+            Some((host, port.service.unwrap_or(host)))
         });
     let (host_ports, service_ports): (Vec<_>, Vec<_>) = reachable.unzip();
     let addresses = pod
