@@ -57,3 +57,11 @@ fn every_path_agrees_with_the_model_without_root() {
     ];
     run_transcripts(&Lab::new("policies-rootless"), USER_SHELL, &texts);
 }
+
+/// `policies/reach.py` reads the expected answers from SECURITY.md.
+#[test]
+fn who_reaches_what_equals_the_security_policy() {
+    let cluster = Cluster::with_flags("reach", 1, 1, "--dual-stack --dispatcher-heartbeat 30s");
+    cluster.import("n2");
+    run_transcripts(cluster.host(), &["bash"], &[transcript("reach")]);
+}

@@ -28,6 +28,8 @@ pub(super) struct Overlays(BTreeMap<String, Overlay>);
 #[derive(Default)]
 struct Overlay {
     internal: bool,
+    /// The namespaces of its services.
+    namespaces: BTreeSet<String>,
     /// DNS records and, with no name, members. The value is a reference count of the services and nodes that
     /// contribute the entry.
     addresses: BTreeMap<(Option<String>, Ipv4Addr), usize>,
@@ -59,6 +61,7 @@ impl Overlays {
         for network in NETWORKS.items(service) {
             let overlay = self.0.entry(network.to_owned()).or_default();
             overlay.internal |= internal.contains(&network);
+            overlay.namespaces.insert(service.namespace().to_owned());
             overlay.add_members(select_addresses(slices, |_| true));
             overlay.add_members(virtual_ip(service));
             let tasks = if is_compose(service) {
@@ -123,6 +126,7 @@ impl Overlays {
         for (network, other) in &other.0 {
             let overlay = self.0.entry(network.clone()).or_default();
             overlay.internal |= other.internal;
+            overlay.namespaces.extend(other.namespaces.iter().cloned());
             for key in other.addresses.keys() {
                 *overlay.addresses.entry(key.clone()).or_default() += 1;
             }
@@ -166,6 +170,7 @@ impl Overlays {
             let mut segment = Segment {
                 name: name.clone(),
                 internal: overlay.internal,
+                namespaces: overlay.namespaces.iter().cloned().collect(),
                 ..Segment::default()
             };
             for (name, address) in overlay.addresses.keys() {

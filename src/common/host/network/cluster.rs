@@ -277,6 +277,9 @@ pub struct Segment {
     /// The DNS names that its members resolve, in lower case.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub names: BTreeMap<String, Vec<Ipv4Addr>>,
+    /// The namespaces that have a service on it, sorted. Of the pods that are on no network, only theirs reach it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<String>,
 }
 
 /// A running standalone container on an attachable overlay network.

@@ -365,7 +365,7 @@ fn policies(core: &Core, network: &ClusterNetwork) -> BTreeMap<Ipv4Addr, PodPoli
     all
 }
 
-/// The members of each segment. Local sandboxes and containers come from local state, remote ones from the
+/// The members and outsiders of each segment. Local sandboxes and containers come from local state, remote ones from the
 /// cluster's configuration.
 fn segments(core: &Core, network: &ClusterNetwork) -> Vec<Segment> {
     let mut sandboxes = core.sandboxes.all();
@@ -418,6 +418,31 @@ fn segments(core: &Core, network: &ClusterNetwork) -> Vec<Segment> {
         if local_pods.contains_key(&pod) && !network.segments.iter().any(lists_pod) {
             segment.unlisted_pods.insert(pod);
         }
+    }
+    let mut plain_pods = Vec::new();
+    for sandbox in &sandboxes {
+        let namespace = sandbox.spec.labels.get(POD_NAMESPACE);
+        let endpoints = sandbox.network.iter().flat_map(|item| &item.endpoints);
+        let plain = endpoints.map(|endpoint| endpoint.address).filter(|pod| {
+            network.local_node.pods.contains(*pod)
+                && !all.values().any(|segment| segment.pods.contains(pod))
+        });
+        plain_pods.extend(plain.map(|pod| (pod, namespace)));
+    }
+    let namespaces = network.segments.iter();
+    let namespaces: BTreeMap<_, _> = namespaces
+        .map(|segment| (&segment.name, &segment.namespaces))
+        .collect();
+    for (name, segment) in &mut all {
+        let is_own = |namespace| {
+            namespaces
+                .get(name)
+                .is_some_and(|own| own.contains(namespace))
+        };
+        let outsiders = plain_pods
+            .iter()
+            .filter(|(_, namespace)| !namespace.is_some_and(is_own));
+        segment.outsiders = outsiders.map(|(pod, _)| *pod).collect();
     }
     all.into_values().collect()
 }

@@ -118,10 +118,9 @@ async fn query_service(engine: &orc_engine::Engine, client: &str) -> String {
 async fn check_new_pod_is_isolated_immediately(engine: &orc_engine::Engine, server: Ipv4Addr) {
     let mut network = cluster("10.244.1.0/24", &[server]);
     network.segments.push(Segment {
-        names: Default::default(),
         name: "back".into(),
-        internal: false,
         pods: vec![server],
+        ..Segment::default()
     });
     engine
         .set_cluster_network(Some(network))

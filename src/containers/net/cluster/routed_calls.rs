@@ -43,7 +43,9 @@ pub(crate) fn render(
         if joined.is_empty() {
             continue;
         }
-        let outsiders = &local_members(&others) - &local_members(&joined);
+        let mut outsiders = &local_members(&others) - &local_members(&joined);
+        let is_outsider = |pod: &&Ipv4Addr| joined.iter().all(|item| item.outsiders.contains(pod));
+        outsiders.extend(joined[0].outsiders.iter().filter(is_outsider));
         for address in addresses {
             if !joined
                 .iter()

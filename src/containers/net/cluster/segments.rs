@@ -8,7 +8,10 @@
 //!   the original destination, and the server's node checks the endpoint that a Service selected.
 //! - A pod that other nodes cannot know about yet accepts remote traffic only from members of its networks.
 //! - Published ports are open to all clients, and replies always pass.
-//! - A pod that is on no network can reach all pods, as in Kubernetes.
+//! - A pod that is on no network reaches all such pods, as in Kubernetes, and the networks of its namespace. Only
+//!   its own node knows its namespace, so that node checks both the original destination and the endpoint.
+//! - A client outside the pod range reaches only published ports. The node that it enters through checks that,
+//!   before it masquerades the client.
 //! - A pod that is only on internal networks can reach only those and its node's DNS server.
 
 use std::borrow::Cow;
@@ -28,6 +31,8 @@ use crate::model::Protocol;
 const EGRESS_BASE_CHAIN: &str = "wire";
 /// Maps a pod's source address to its egress chain.
 const EGRESS_VMAP: &str = "speakers";
+/// The same for the pods that are on no network.
+const OUTSIDER_VMAP: &str = "outsiders";
 /// Maps a pod's destination address to its ingress chain.
 const INGRESS_VMAP: &str = "servers";
 
@@ -36,7 +41,7 @@ const PRIORITY_BEFORE_SERVICES: i32 = -110;
 /// Before br_netfilter processes a frame.
 const PRIORITY_BEFORE_BR_NETFILTER: i32 = -300;
 
-/// The target ports of published ports, on this node's pods.
+/// The target ports of published ports, on the pods of all nodes.
 pub(crate) type PublishedTargets = BTreeSet<(Ipv4Addr, Protocol, u16)>;
 
 /// The pods of one network, on all nodes.
@@ -48,6 +53,8 @@ pub struct Segment {
     pub internal: bool,
     /// The local pods that no EndpointSlice lists yet.
     pub unlisted_pods: BTreeSet<Ipv4Addr>,
+    /// The local pods that are on no network and may not reach this one.
+    pub outsiders: BTreeSet<Ipv4Addr>,
 }
 
 pub(crate) fn table_name(main_table: &str) -> String {
@@ -56,6 +63,8 @@ pub(crate) fn table_name(main_table: &str) -> String {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LocalNode {
+    /// The pod range of all nodes.
+    pub(crate) cluster: Subnet,
     /// The node's pod subnet.
     pub(crate) pods: Subnet,
     /// Also the address of the DNS server.
@@ -67,51 +76,77 @@ pub(crate) struct LocalNode {
     pub(crate) bridge_filter: bool,
 }
 
-/// Renders no table if no local pod is on a network.
+/// Renders no table if the cluster has no network.
 pub(crate) fn render(
     table: &str,
     segments: &[Segment],
     local: LocalNode,
     published: &PublishedTargets,
 ) -> Ruleset {
-    let groups = PodGroups::new(segments, local.pods);
-    if groups.0.is_empty() {
+    if segments.is_empty() {
         return Ruleset::default();
     }
-    let mut tables = vec![groups.table(table, segments, Family::Ip, local)];
-    groups.add_ingress(&mut tables[0], segments, local, published);
+    let members = PodGroups::members(segments, local.pods);
+    let outsiders = PodGroups::outsiders(segments);
+    let new_table = |family| members.table(table, &outsiders, segments, family, local);
+    let mut tables = vec![new_table(Family::Ip)];
+    members.add_ingress(&mut tables[0], segments, local, published);
     if local.bridge_filter {
-        tables.push(groups.table(table, segments, Family::Bridge, local));
+        tables.push(new_table(Family::Bridge));
     }
     Ruleset { tables }
 }
 
-/// The local pods, grouped by the indexes of the networks that they are on.
+/// Local pods, grouped by the indexes of the networks that they reach.
 struct PodGroups(BTreeMap<Vec<usize>, Vec<Ipv4Addr>>);
 
 impl PodGroups {
-    fn new(segments: &[Segment], local: Subnet) -> Self {
+    fn members(segments: &[Segment], local: Subnet) -> Self {
         let mut memberships: BTreeMap<Ipv4Addr, Vec<usize>> = BTreeMap::new();
         for (index, segment) in segments.iter().enumerate() {
-            for pod in segment.pods.iter().filter(|pod| local.contains(**pod)) {
+            for pod in segment.pods.range(local.address()..=local.last()) {
                 memberships.entry(*pod).or_default().push(index);
             }
         }
+        Self::group(memberships)
+    }
+
+    /// The pods that are on no network, except for those that reach all networks.
+    fn outsiders(segments: &[Segment]) -> Self {
+        let pods: BTreeSet<_> = segments.iter().flat_map(|item| &item.outsiders).collect();
+        Self::group(pods.into_iter().map(|pod| {
+            let open =
+                (0..segments.len()).filter(|index| !segments[*index].outsiders.contains(pod));
+            (*pod, open.collect())
+        }))
+    }
+
+    fn group(pods: impl IntoIterator<Item = (Ipv4Addr, Vec<usize>)>) -> Self {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for (pod, networks) in memberships {
+        for (pod, networks) in pods {
             groups.entry(networks).or_default().push(pod);
         }
         Self(groups)
     }
 
-    fn table(&self, name: &str, segments: &[Segment], family: Family, local: LocalNode) -> Table {
-        let joined: BTreeSet<usize> = self.0.keys().flatten().copied().collect();
+    /// The table with the rules that filter what these members and the `outsiders` send.
+    fn table(
+        &self,
+        name: &str,
+        outsiders: &Self,
+        segments: &[Segment],
+        family: Family,
+        local: LocalNode,
+    ) -> Table {
+        let reached = self.0.keys().chain(outsiders.0.keys());
+        let reached: BTreeSet<usize> = reached.flatten().copied().collect();
         let all = segments.iter().flat_map(|segment| &segment.pods);
         let mut sets = vec![
             self.verdict_map(EGRESS_VMAP, egress_chain_name),
+            outsiders.verdict_map(OUTSIDER_VMAP, outsider_chain_name),
             address_set("pods", all.copied().collect()),
         ];
-        for index in joined {
+        for index in reached {
             let pods = segments[index].pods.clone();
             sets.push(address_set(network_set_name(index), pods));
         }
@@ -124,16 +159,16 @@ impl PodGroups {
         }
         let mut chains = vec![egress_base_chain(family, local.gateway)];
         for (number, networks) in self.0.keys().enumerate() {
-            let joined = networks.iter().map(|index| network_set_name(*index));
-            let mut rules: Vec<Rule> = joined
-                .map(|joined| destination_rule(joined, Verdict::Accept))
-                .collect();
-            rules.push(destination_rule("pods", Verdict::Drop));
+            let mut rules = egress_rules(networks);
             if is_internal_only(networks) {
                 rules.push(accept_dns_rule());
                 rules.push(vec![Statement::Verdict(Verdict::Drop)]);
             }
             chains.push(Chain::regular(&egress_chain_name(number), rules));
+        }
+        for (number, networks) in outsiders.0.keys().enumerate() {
+            let rules = egress_rules(networks);
+            chains.push(Chain::regular(&outsider_chain_name(number), rules));
         }
         Table {
             family,
@@ -143,7 +178,7 @@ impl PodGroups {
         }
     }
 
-    /// Adds the rules that filter incoming connections of local pods.
+    /// Adds the rules that filter a connection by the endpoint that it reaches.
     fn add_ingress(
         &self,
         table: &mut Table,
@@ -180,6 +215,12 @@ impl PodGroups {
                 ),
                 Statement::Verdict(Verdict::Accept),
             ],
+            [
+                vec![NotInSubnet(Source, local.cluster.into())],
+                destination_rule("pods", Verdict::Drop),
+            ]
+            .concat(),
+            vec![Vmap(vec![Source], OUTSIDER_VMAP)],
             vec![Vmap(vec![Destination], INGRESS_VMAP)],
         ];
         table.chains.push(Chain::base(
@@ -233,6 +274,17 @@ fn network_set_name(index: usize) -> String {
 
 fn egress_chain_name(number: usize) -> String {
     format!("from_{number}")
+}
+
+fn outsider_chain_name(number: usize) -> String {
+    format!("outsider_{number}")
+}
+
+/// Accepts the members of these networks as destinations, and drops those of all others.
+fn egress_rules(networks: &[usize]) -> Vec<Rule> {
+    let accept = |index: &usize| destination_rule(network_set_name(*index), Verdict::Accept);
+    let others = destination_rule("pods", Verdict::Drop);
+    networks.iter().map(accept).chain([others]).collect()
 }
 
 pub(super) fn address_set(name: impl Into<Cow<'static, str>>, pods: BTreeSet<Ipv4Addr>) -> Set {
@@ -291,21 +343,22 @@ pub(super) fn unrouted_chain(gateway: Ipv4Addr, mut rules: Vec<Rule>) -> Chain {
 
 fn egress_base_chain(family: Family, gateway: Ipv4Addr) -> Chain {
     use Statement::{Established, MetaProtocol, Vmap};
-    let dispatch = Vmap(vec![Field::Source], EGRESS_VMAP);
+    let dispatch = [EGRESS_VMAP, OUTSIDER_VMAP].map(|map| Vmap(vec![Field::Source], map));
     match family {
-        // The rules are symmetric, so replies need no connection tracking here.
+        // Pods send everything through the gateway, so replies need no connection tracking here.
         Family::Bridge => {
-            unrouted_chain(gateway, vec![vec![MetaProtocol(EtherType::Ip), dispatch]])
+            let rules = dispatch.map(|dispatch| vec![MetaProtocol(EtherType::Ip), dispatch]);
+            unrouted_chain(gateway, rules.into())
         }
         _ => Chain::base(
             EGRESS_BASE_CHAIN,
             HookKind::Filter,
             HookPoint::Prerouting,
             PRIORITY_BEFORE_SERVICES,
-            vec![
-                vec![Established, Statement::Verdict(Verdict::Accept)],
-                vec![dispatch],
-            ],
+            [vec![Established, Statement::Verdict(Verdict::Accept)]]
+                .into_iter()
+                .chain(dispatch.map(|dispatch| vec![dispatch]))
+                .collect(),
         ),
     }
 }
@@ -314,8 +367,8 @@ fn egress_base_chain(family: Family, gateway: Ipv4Addr) -> Chain {
 mod tests {
     use super::*;
 
-    /// A web server on a public and an internal network, a database on the internal one, and an unrelated pod
-    /// on another node.
+    /// A web server on a public and an internal network, a database on the internal one, an unrelated pod
+    /// on another node, and a pod without a network in the namespace of that one.
     #[test]
     fn matches_golden_ruleset() {
         let segment = |internal, pods: &[[u8; 2]]| Segment {
@@ -323,12 +376,16 @@ mod tests {
             internal,
             ..Segment::default()
         };
-        let segments = [
+        let mut segments = [
             segment(false, &[[1, 2], [2, 9]]),
             segment(true, &[[1, 2], [1, 3]]),
             segment(false, &[[2, 4]]),
         ];
+        for segment in &mut segments[..2] {
+            segment.outsiders.insert([10, 1, 1, 4].into());
+        }
         let local = LocalNode {
+            cluster: Subnet::literal([10, 1, 0, 0], 16),
             dns_port: 53,
             pods: Subnet::literal([10, 1, 1, 0], 24),
             gateway: [10, 1, 1, 1].into(),
@@ -341,11 +398,7 @@ mod tests {
             text == expected,
             "ruleset differs from the golden file:\n{text}"
         );
-        let other_node = LocalNode {
-            pods: Subnet::literal([10, 1, 7, 0], 24),
-            ..local
-        };
-        let rules = render("orc_segments", &segments, other_node, &published);
+        let rules = render("orc_segments", &[], local, &published);
         assert_eq!(rules, Ruleset::default());
     }
 }

@@ -271,7 +271,8 @@ impl Runner {
 
     fn published_targets(&self) -> segments::PublishedTargets {
         let mut targets = BTreeSet::new();
-        let Some(local_pods) = self.overlay.as_ref().map(|overlay| overlay.local_pods) else {
+        let has_segments = self.segments.as_ref().is_some_and(|all| !all.is_empty());
+        let Some(overlay) = self.overlay.as_ref().filter(|_| has_segments) else {
             return targets;
         };
         let services = self
@@ -280,16 +281,13 @@ impl Runner {
             .flat_map(|targets| &targets.families)
             .flatten();
         for service in services.filter(|entry| entry.node_port.is_some() && !entry.loopback) {
-            let local = service
-                .endpoints
-                .iter()
-                .filter(|entry| local_pods.contains(*entry.ip()));
-            targets.extend(local.map(|entry| (*entry.ip(), service.protocol, entry.port())));
+            let endpoints = service.endpoints.iter();
+            targets.extend(endpoints.map(|entry| (*entry.ip(), service.protocol, entry.port())));
         }
         for sandbox in self.registry().sandboxes.values() {
             if let Some(pod) = sandbox
                 .primary()
-                .filter(|entry| local_pods.contains(entry.address))
+                .filter(|entry| overlay.local_pods.contains(entry.address))
             {
                 let ports = sandbox
                     .ports
@@ -302,13 +300,15 @@ impl Runner {
     }
 
     pub(super) fn local_node(&self) -> Option<LocalNode> {
-        let pods = self.overlay.as_ref()?.local_pods;
+        let overlay = self.overlay.as_ref()?;
+        let pods = overlay.local_pods;
         let registry = self.registry();
         let network = registry
             .networks
             .values()
             .find(|network| network.subnet == pods)?;
         Some(LocalNode {
+            cluster: overlay.cluster,
             pods,
             gateway: network.gateway,
             dns_port: self.dns.port(&network.id).unwrap_or(rules::DNS_PORT),

@@ -76,6 +76,7 @@ impl Runner {
                     .copied()
                     .collect(),
                 internal: segment.internal,
+                outsiders: segment.outsiders.clone(),
                 ..Segment::default()
             }
         };

@@ -464,6 +464,15 @@ fn segments_isolate_pods_across_nodes() {
         node2.serve(&node2.host_namespace(), "machine", 8080);
         assert!(tcp_request(&any, NEIGHBOUR, 8080).starts_with("machine tcp"));
         assert!(is_unreachable(&db, NEIGHBOUR, 8080));
+        // A pod without a network reaches only the networks that it is no outsider to, and published ports.
+        let mut closed = segments();
+        for segment in &mut closed[..2] {
+            segment.outsiders.insert(any_ip);
+        }
+        node1.run(node1.net.set_segments(closed)).unwrap();
+        assert!(!reaches(&any, web_ip) && !reaches(&any, db_ip));
+        assert!(reaches(&any, near_ip) && reaches(&any, far_ip) && reaches(&web, any_ip));
+        assert!(tcp_request(&any, HOST, 30080).starts_with("db tcp"));
         // Without segments, there is no isolation.
         node1.run(node1.net.set_segments(vec![])).unwrap();
         assert!(reaches(&near, web_ip));

@@ -176,7 +176,7 @@ impl Diagnosis<'_> {
             }
             Some(POD_NETWORK) => Passed("both are on the pod network".into()),
             Some(name) => Passed(format!("both are on network {name}")),
-            None if attempt.is_unconfined && attempt.is_cluster => {
+            None if attempt.is_unconfined && attempt.is_cluster && target_networks.is_empty() => {
                 Passed("both are on the pod network".into())
             }
             None if !target_networks.is_empty() && target_networks != POD_NETWORK => {

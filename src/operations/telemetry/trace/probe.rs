@@ -93,6 +93,19 @@ impl Inventory {
             })
     }
 
+    /// The Swarm networks that a pod reaches if it is on none.
+    fn networks_of_namespace(&self, pod: &Container) -> impl Iterator<Item = Attachment> {
+        let namespace = pod.labels.get(orc_host::network::cluster::POD_NAMESPACE);
+        let segments = self.cluster.iter().flat_map(|cluster| &cluster.segments);
+        segments
+            .filter(move |item| namespace.is_some_and(|name| item.namespaces.contains(name)))
+            .map(|item| Attachment {
+                network: item.name.clone(),
+                internal: item.internal,
+                isolated: false,
+            })
+    }
+
     fn policy(&self, container: &Container) -> PodPolicy {
         let (cluster, uid) = (self.cluster.as_ref(), container.labels.get(POD_UID));
         let namespace = origin(container).namespace;
@@ -245,7 +258,12 @@ pub async fn probe_source(
             attempt.networks.extend(segments);
             continue;
         }
-        attempt.is_unconfined |= endpoint.network_name == POD_NETWORK;
+        if endpoint.network_name == POD_NETWORK {
+            attempt.is_unconfined = true;
+            attempt
+                .networks
+                .extend(inventory.networks_of_namespace(container));
+        }
         let spec = engine
             .inspect_network(&endpoint.network_id)
             .await
