@@ -87,6 +87,45 @@ fn default_deny_chains_of_nftables() {
 }
 
 #[test]
+fn the_cluster_port_admits_members_and_pending_joins() {
+    let site = Site::new("cluster-port");
+    let (host, client) = (&site.host, Lab::new("client"));
+    link(host, &client, 78);
+    host.script(NFTABLES);
+    let init = host.script(&format!("orc swarm init --advertise-addr {HOST_IP} 2>&1"));
+    assert!(init.contains("join-token --from ADDRESS worker"), "{init}");
+    let api = format!("curl -sk --connect-timeout 0.5 https://{HOST_IP}:2377/version");
+    let assert_closed = |lab: &Lab| {
+        lab.script(&format!("! {api}"));
+    };
+    assert_closed(&client);
+    site.join_neighbour();
+    assert_closed(&client);
+
+    // A member needs no token, also after a restart. A pending join ends with its token.
+    host.script("orc swarm join-token --rotate worker; orc daemon restart");
+    site.neighbour.eventually(&api);
+    host.eventually("orc swarm join-token --from 10.78.0.2 worker");
+    client.eventually(&api);
+    host.script("orc swarm join-token --rotate worker");
+    client.eventually(&format!("! {api}"));
+    host.script("orc node rm --force lan");
+    site.neighbour.eventually(&format!("! {api}"));
+
+    let rule = "nft insert rule inet filter input ip saddr CLIENT tcp dport 2377 accept";
+    for command in ["orc doctor || true", "orc kube config 2>&1 >/dev/null"] {
+        let output = host.script(command);
+        assert!(output.contains(&format!("sudo {rule}")), "{output}");
+    }
+    host.script(&rule.replace("CLIENT", "10.78.0.2"));
+    client.eventually(&api);
+    for lab in [&site.neighbour, host] {
+        lab.script("orc swarm leave --force");
+    }
+    host.script("! nft list chain inet filter input | grep '2377.*orc:'");
+}
+
+#[test]
 fn the_printed_ufw_command_opens_the_port() {
     let site = Site::new("ufw");
     let (host, lan) = (&site.host, &site.neighbour);

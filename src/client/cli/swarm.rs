@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use orc_base::{Error, Result, units};
 use orc_commands::exit::{OK, Outcome};
-use orc_commands::input;
+use orc_commands::{cluster_port, input};
 use orc_host::swarm::{
     Availability, Cluster, ClusterSettings, InitSpec, JoinSpec, JoinTokenSpec, LocalState,
     Membership, PORT, Rotate, parse_address,
@@ -252,6 +252,7 @@ impl Init {
         out::line(
             "To add a manager to this swarm, run 'orc swarm join-token manager' and follow the instructions.",
         );
+        cluster_port::note_for_joins(&*membership, "worker").await;
         if spec.settings.autolock == Some(true) {
             out::line("");
             unlock::print_instructions(&*membership).await?;
@@ -386,6 +387,9 @@ pub(crate) struct JoinToken {
     /// Create an additional token that is valid for this many joins
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "rotate")]
     uses: Option<u32>,
+    /// Create an additional token, and admit this host through the managers' firewalls while it is valid
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "rotate")]
+    from: Vec<Ipv4Addr>,
     /// Role of the joining nodes
     role: Role,
 }
@@ -404,13 +408,16 @@ impl JoinToken {
             }
         }
         let token = match (self.ttl, self.uses) {
-            (None, None) => self.role.token(&membership.cluster().await?).to_owned(),
+            (None, None) if self.from.is_empty() => {
+                self.role.token(&membership.cluster().await?).to_owned()
+            }
             (ttl, uses) => {
                 let is_manager = matches!(self.role, Role::Manager);
                 let invitation = JoinTokenSpec {
                     is_manager,
                     lifetime: ttl,
                     uses,
+                    from: self.from.clone(),
                 };
                 membership.create_join_token(&invitation).await?
             }
@@ -418,6 +425,13 @@ impl JoinToken {
         match self.quiet {
             true => out::line(&token),
             false => out::line(&join_instructions(&*membership, self.role, &token).await?),
+        }
+        if !self.quiet && self.from.is_empty() {
+            let role = match self.role {
+                Role::Worker => "worker",
+                Role::Manager => "manager",
+            };
+            cluster_port::note_for_joins(&*membership, role).await;
         }
         Ok(OK)
     }

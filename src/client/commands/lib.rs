@@ -14,6 +14,7 @@ pub mod attach;
 pub mod build;
 pub mod cidfile;
 pub mod cluster;
+pub mod cluster_port;
 pub mod container;
 pub mod copy;
 mod copy_paths;

@@ -83,6 +83,7 @@ pub(crate) async fn register(
     };
     let renewed = join::renew(&client, advertised)
         .await
+        .map_err(|error| crate::cluster_port::with_advice(error, Some(address.ip())))
         .context(|| "register the new address")?;
     let (response, key) =
         renewed.ok_or_else(|| Error::denied("this node was removed from the cluster"))?;

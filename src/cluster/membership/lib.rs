@@ -24,6 +24,7 @@ mod admin_config;
 pub mod allocator;
 pub mod audit;
 mod autolock;
+mod cluster_port;
 mod conditions;
 mod damage;
 mod duty_condition;

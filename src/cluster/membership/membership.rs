@@ -425,9 +425,27 @@ impl Membership for Member {
             true => Role::Manager,
             false => Role::Worker,
         };
-        let members = self.manager().await?.members;
-        let token = members.create_token(role, invitation.lifetime, invitation.uses);
-        Ok(token.await?.expose_secret())
+        let ManagerContext {
+            manager, identity, ..
+        } = self.manager_context().await?;
+        let JoinTokenSpec {
+            lifetime,
+            uses,
+            from,
+            ..
+        } = invitation;
+        if let Some(address) = from.iter().find(|address| address.is_unspecified()) {
+            return Err(Error::invalid(format!(
+                "{address} is not the address of a host"
+            )));
+        }
+        let token = manager.members.invite(role, *lifetime, *uses, from).await?;
+        crate::cluster_port::admit(&self.engine, &identity, &manager, from).await;
+        Ok(token.expose_secret())
+    }
+
+    async fn firewall_command(&self) -> Result<Option<String>> {
+        self.engine.cluster_client_command().await
     }
 
     async fn set_heartbeat(&self, interval: Duration) -> Result<()> {

@@ -45,7 +45,7 @@ use crate::task_logs::{self, LogCollector};
 use crate::transition::Transition;
 use crate::withdrawal::{Collector, Responder};
 use crate::withdrawal_client::WithdrawalClient;
-use crate::{autolock, leader, metrics, network_sync, overlays, renewal, vip};
+use crate::{autolock, cluster_port, leader, metrics, network_sync, overlays, renewal, vip};
 
 /// The static pod directory, relative to the data root.
 const MANIFESTS_DIR: &str = "pod-manifests";
@@ -103,9 +103,8 @@ impl RunningNode {
             // This only improves error messages, so a full disk must not keep the node from starting.
             let _ = identity.update(|record| record.owns_address = true);
         }
-        let exposed = !record.listen.ip().is_loopback();
         engine
-            .set_cluster_port(exposed.then_some(record.listen.port()))
+            .set_cluster_port(cluster_port::desired(&identity, None))
             .await;
         let networks = record.join_response.networks;
         if networks.encrypted {
@@ -138,6 +137,8 @@ impl RunningNode {
             ..orc_kubelet::Settings::default()
         };
         let tasks = Tasks::default();
+        let firewall = cluster_port::run(engine.clone(), identity.clone(), manager.clone());
+        tasks.spawn("cluster port", firewall);
         if let Some(manager) = &manager {
             let context = ManagerContext {
                 manager: manager.clone(),

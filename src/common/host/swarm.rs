@@ -5,7 +5,7 @@
 //! Internally a service is a Deployment, DaemonSet or Job with its Services, but this module does not depend
 //! on that.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,6 +76,12 @@ pub trait Membership: Send + Sync {
     /// Creates an additional join token with its own role, lifetime and use limit.
     async fn create_join_token(&self, spec: &JoinTokenSpec) -> Result<String> {
         let _ = spec;
+        unsupported()
+    }
+
+    /// The command that opens this node's cluster port to the address `CLIENT`, if the host's firewall denies
+    /// by default.
+    async fn firewall_command(&self) -> Result<Option<String>> {
         unsupported()
     }
 
@@ -245,6 +251,9 @@ pub struct JoinTokenSpec {
     pub lifetime: Option<Duration>,
     /// How many nodes may join with it. `None` is unlimited.
     pub uses: Option<u32>,
+    /// The hosts that are about to join. While the token is valid, the managers' firewalls admit them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub from: Vec<Ipv4Addr>,
 }
 
 /// The state of a cluster that has lost quorum.

@@ -382,10 +382,15 @@ impl Engine {
     }
 
     /// Opens this node's cluster port in the host's firewall, or closes it if `port` is `None`.
-    pub async fn set_cluster_port(&self, port: Option<u16>) {
+    pub async fn set_cluster_port(&self, port: Option<orc_net::firewall::ClusterPort>) {
         if let Err(error) = self.core.net.set_cluster_port(port).await {
             tracing::warn!(%error, "cannot update the cluster port in the host firewall");
         }
+    }
+
+    /// The command that opens the cluster port to the address `CLIENT`, if the host's firewall denies by default.
+    pub async fn cluster_client_command(&self) -> Result<Option<String>> {
+        self.core.net.cluster_client_command().await
     }
 
     /// Returns those TCP `ports` of a host process on `address` that ufw blocks for other hosts.

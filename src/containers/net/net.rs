@@ -477,9 +477,16 @@ impl Net {
     }
 
     /// Opens the TCP port on which this node listens for other nodes in the host's firewall, or closes it.
-    pub async fn set_cluster_port(&self, port: Option<u16>) -> Result<()> {
+    pub async fn set_cluster_port(&self, port: Option<firewall::ClusterPort>) -> Result<()> {
         self.worker
             .run(move |runner| runner.set_cluster_port(port))
+            .await
+    }
+
+    /// The command that opens the cluster port to the address `CLIENT`, if the host's firewall denies by default.
+    pub async fn cluster_client_command(&self) -> Result<Option<String>> {
+        self.firewall
+            .run(|firewall| Ok(firewall.client_command()))
             .await
     }
 

@@ -35,6 +35,7 @@ use crate::dns::cluster::ClusterZone;
 use crate::dns::listeners::Listeners;
 use crate::driver::underlay::UnderlayDriver;
 use crate::driver::{Driver, EndpointTarget};
+use crate::firewall::ClusterPort;
 use crate::firewall::host::HostAccess;
 use crate::firewall::ruleset::Ruleset;
 use crate::kernel::conntrack;
@@ -718,7 +719,7 @@ impl Runner {
         )
     }
 
-    pub(crate) fn set_cluster_port(&mut self, port: Option<u16>) -> Result<()> {
+    pub(crate) fn set_cluster_port(&mut self, port: Option<ClusterPort>) -> Result<()> {
         self.host.cluster_port = port;
         self.reconcile_host()
     }

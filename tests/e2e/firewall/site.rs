@@ -133,12 +133,25 @@ impl Site {
              orc service create -d --name s --stop-grace-period 0s --constraint node.role==manager \
                  -p 8090:80 {IMAGE} httpd -f -h /var/www"
         ));
+        self.join_neighbour();
+        self.neighbour.eventually(&fetch_command("127.0.0.1", 8090));
+    }
+
+    /// Checks that a join fails until the command in its error has run on the host.
+    pub(super) fn join_neighbour(&self) {
         let token = self.host.script("orc swarm join-token -q worker");
-        self.neighbour.script(&format!(
+        let join = format!(
             "orc swarm join --name lan --token {} {HOST_IP}:2377",
             token.trim()
-        ));
-        self.neighbour.eventually(&fetch_command("127.0.0.1", 8090));
+        );
+        let error = self
+            .neighbour
+            .orc_line(&join["orc ".len()..])
+            .expect_failure();
+        let admit = format!("orc swarm join-token --from {NEIGHBOUR_IP} worker");
+        assert!(error.contains(&format!("`{admit}`")), "{error}");
+        self.host.script(&admit);
+        self.neighbour.script(&join);
     }
 
     pub(super) fn stop_orc(&self) {

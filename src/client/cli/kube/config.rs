@@ -10,6 +10,7 @@ use orc_apply::connect::no_cluster_error;
 use orc_apply::grant::Grant;
 use orc_apply::{kubeconfig, kubeconfig_file};
 use orc_base::{Error, Kind, Result, units};
+use orc_commands::cluster_port;
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::render::document;
 use orc_deploy::connection::Connection;
@@ -69,6 +70,7 @@ impl Config {
         if source.is_local {
             let state = session.membership().await?.state().await?;
             lost_address_warning(&state).inspect(|text| out::warning(text));
+            cluster_port::note_for_clients(&*session.membership().await?).await;
         }
         let mut config = source.config;
         match (&self.user, self.expires) {

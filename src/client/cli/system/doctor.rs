@@ -98,6 +98,7 @@ async fn cluster_checks(session: &Session) -> Result<Vec<Check>> {
         status: Status::Warning,
         detail,
     }));
+    checks.extend(orc_commands::cluster_port::check(&*session.membership().await?, &state).await);
     checks.extend(redundancy_checks(session, &state).await?);
     if state == LocalState::Inactive && session.endpoint.remote()?.is_none() {
         checks.extend(session.endpoint.local.check_cluster_ports());

@@ -1,5 +1,7 @@
 //! `node add`: installs orc on a host and joins it to the cluster.
 
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use orc_base::clock::SystemClock;
@@ -78,7 +80,7 @@ pub async fn add(
                 ));
             }
             out::note(&format!("Joining {name}"));
-            join(membership, &host, new_node, &name, &managers).await?;
+            join(membership, &host, &facts, new_node, &name, &managers).await?;
             (name, host.probe().await?.get("version").to_owned())
         };
         let mut node =
@@ -122,9 +124,23 @@ fn preflight(facts: &HostFacts, new_node: &NewNode, nodes: &[Node]) -> Result<St
     Err(Error::conflict(problem))
 }
 
+/// The addresses that the managers may see the host connect from: its `own`, or behind NAT one that the user gave.
+fn source_addresses(own: &str, new_node: &NewNode) -> Vec<Ipv4Addr> {
+    let given = [&new_node.login].into_iter().chain(&new_node.advertise);
+    let words = given.flat_map(|text| text.split(['@', ':']));
+    let all = words
+        .chain(own.split(' '))
+        .filter_map(|word| word.parse().ok());
+    let all = BTreeSet::from_iter(
+        all.filter(|address: &Ipv4Addr| !address.is_loopback() && !address.is_unspecified()),
+    );
+    Vec::from_iter(all)
+}
+
 async fn join(
     membership: &dyn Membership,
     host: &TargetHost,
+    facts: &HostFacts,
     new_node: &NewNode,
     name: &str,
     managers: &[String],
@@ -133,6 +149,7 @@ async fn join(
         is_manager: new_node.is_manager,
         lifetime: Some(TOKEN_TTL),
         uses: Some(1),
+        from: source_addresses(facts.get("addresses"), new_node),
     };
     let token = membership.create_join_token(&invitation).await?;
     let mut arguments = vec!["swarm", "join", "--token-file", "-", "--name", name];
@@ -144,4 +161,20 @@ async fn join(
     );
     arguments.extend(managers.iter().map(String::as_str));
     host.run_orc(&arguments, &token).await.map(drop)
+}
+
+#[test]
+fn admits_the_own_and_the_given_addresses() {
+    let new_node = NewNode {
+        login: "root@203.0.113.7:22".into(),
+        is_manager: false,
+        name: None,
+        advertise: Some("198.51.100.7:2377".into()),
+        timeout: Duration::ZERO,
+    };
+    let found = source_addresses("10.0.0.7 127.0.0.1 10.0.0.7 ", &new_node);
+    assert_eq!(
+        format!("{found:?}"),
+        "[10.0.0.7, 198.51.100.7, 203.0.113.7]"
+    );
 }

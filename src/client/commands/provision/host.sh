@@ -12,6 +12,8 @@ digest() { sha256sum <"$1" | cut -d ' ' -f 1; }
 probe() {
     echo "system=$(uname -sm)"
     echo "hostname=$(uname -n)"
+    # The host may lack `ip`.
+    echo "addresses=$(sed -n '/\/32 host LOCAL/{x;s/.* //p;};h' /proc/net/fib_trie 2>/dev/null | sort -u | tr '\n' ' ')"
     [ ! -d /run/systemd/system ] || echo systemd=true
     if [ -x "$orc" ]; then
         echo "digest=$(digest "$orc")"

@@ -1,13 +1,14 @@
 //! An in-memory copy of the membership records. Listeners check it at each TLS handshake, and the API server
 //! at each request.
 
+use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use orc_base::duty::Duty;
 use orc_base::task::Tasks;
-use orc_base::{Error, Result};
+use orc_base::{Error, Result, Time};
 use orc_store::{Consistency, Range, Revision, Store, Update};
 use tokio::sync::watch;
 
@@ -77,6 +78,18 @@ impl MembershipCache {
                 &[CertificateState::Newer, CertificateState::Unknown],
             )
         })
+    }
+
+    /// The addresses of the members, and of the hosts that may still join with a token created for them.
+    pub fn admitted_addresses(&self, now: Time) -> Vec<IpAddr> {
+        let records = self.records.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(records) = &*records else {
+            return Vec::new();
+        };
+        let members = records.nodes.values().map(|(node, _)| node.address.ip());
+        let tokens = records.tokens.iter();
+        let pending = tokens.flat_map(|(token, _)| token.pending(now));
+        members.chain(pending.copied().map(IpAddr::V4)).collect()
     }
 
     /// Subscribes to the root CAs.

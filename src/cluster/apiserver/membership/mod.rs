@@ -262,7 +262,18 @@ impl Membership {
         lifetime: Option<Duration>,
         uses: Option<u32>,
     ) -> Result<JoinToken> {
-        self.replace_tokens(role, lifetime, uses, false).await
+        self.invite(role, lifetime, uses, &[]).await
+    }
+
+    /// Like [`Self::create_token`], for the hosts at these addresses.
+    pub async fn invite(
+        &self,
+        role: Role,
+        lifetime: Option<Duration>,
+        uses: Option<u32>,
+        from: &[std::net::Ipv4Addr],
+    ) -> Result<JoinToken> {
+        self.replace_tokens(role, lifetime, uses, from, false).await
     }
 
     /// Creates a join token and revokes all others for that role.
@@ -272,7 +283,7 @@ impl Membership {
         lifetime: Option<Duration>,
         uses: Option<u32>,
     ) -> Result<JoinToken> {
-        self.replace_tokens(role, lifetime, uses, true).await
+        self.replace_tokens(role, lifetime, uses, &[], true).await
     }
 
     async fn replace_tokens(
@@ -280,6 +291,7 @@ impl Membership {
         role: Role,
         lifetime: Option<Duration>,
         uses: Option<u32>,
+        from: &[std::net::Ipv4Addr],
         revoke_others: bool,
     ) -> Result<JoinToken> {
         let default_lifetime = match role {
@@ -289,7 +301,8 @@ impl Membership {
         let lifetime = lifetime.unwrap_or(default_lifetime);
         self.transact(|records, now| {
             let digest = records.roots.signer()?.digest()?;
-            let (token, record) = token::create(digest, role, now, lifetime, uses);
+            let (token, mut record) = token::create(digest, role, now, lifetime, uses);
+            record.from = from.to_vec();
             let mut changes = vec![records::put("tokens", &record.id, &record)?];
             for (old, _) in &records.tokens {
                 if now >= old.expires || (revoke_others && old.role == role) {

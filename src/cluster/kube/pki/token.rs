@@ -5,6 +5,7 @@
 //! it in constant time, and refers to a token only by its ID.
 
 use std::fmt;
+use std::net::Ipv4Addr;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -120,6 +121,20 @@ pub struct TokenRecord {
     pub expires: Time,
     /// `None` means unlimited.
     pub uses_left: Option<u32>,
+    /// The hosts that it was created for. It works from others too, if they reach a manager.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub from: Vec<Ipv4Addr>,
+}
+
+impl TokenRecord {
+    /// The hosts that may still join with it.
+    pub fn pending(&self, now: Time) -> &[Ipv4Addr] {
+        if now < self.expires && self.uses_left != Some(0) {
+            &self.from
+        } else {
+            &[]
+        }
+    }
 }
 
 /// Creates a token for the CA with this digest. `uses` limits how many nodes may join with it.
@@ -138,6 +153,7 @@ pub fn create(
         role,
         expires: now.plus(ttl),
         uses_left: uses,
+        from: Vec::new(),
     };
     (JoinToken { digest, id, secret }, record)
 }

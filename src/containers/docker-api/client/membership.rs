@@ -84,6 +84,10 @@ impl Membership for Client {
         self.connections.create_join_token(invitation).await
     }
 
+    async fn firewall_command(&self) -> Result<Option<String>> {
+        self.connections.firewall_command().await
+    }
+
     async fn set_heartbeat(&self, interval: Duration) -> Result<()> {
         let settings = json!({"Dispatcher": {"HeartbeatPeriod": time::nanos(Some(interval))}});
         self.update_cluster("", &settings).await

@@ -23,6 +23,9 @@ endpoints! {
     POST "/orc/cluster/invite" (Admin, Json)
     fn create_join_token([&json] invitation: &JoinTokenSpec) -> String as json;
 
+    GET "/orc/v1/cluster/firewall" (Admin, Empty)
+    fn firewall_command() -> Option<String> as json;
+
     POST "/orc/v1/cluster/address" (Admin, Json)
     fn set_address([&json] spec: &InitSpec) -> SocketAddr as json;
 

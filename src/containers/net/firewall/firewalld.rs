@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
 
-use crate::firewall::policy::{RequiredAccess, checksum};
+use crate::firewall::policy::{ClusterPort, RequiredAccess, checksum};
 use crate::firewall::tool;
 
 /// The name of firewalld's nftables table.
@@ -92,13 +92,17 @@ pub(super) fn reconcile(
 
 /// Formatted exactly as firewalld lists them.
 fn rich_rules(prefix: &str, required: &RequiredAccess) -> Vec<String> {
-    let cluster = required
-        .cluster_port
-        .map(|port| format!(r#"{prefix}port port="{port}" protocol="tcp" accept"#));
-    let vxlan = required.vxlan.iter().map(|(node, port)| {
-        format!(r#"{prefix}family="ipv4" source address="{node}" port port="{port}" protocol="udp" accept"#)
-    });
-    vxlan.chain(cluster).collect()
+    let rule = |node, port, protocol| {
+        format!(
+            r#"{prefix}family="ipv4" source address="{node}" port port="{port}" protocol="{protocol}" accept"#
+        )
+    };
+    let vxlan = required.vxlan.iter();
+    let mut rules = Vec::from_iter(vxlan.map(|(node, port)| rule(node, port, "udp")));
+    if let Some(ClusterPort { port, admitted }) = &required.cluster_port {
+        rules.extend(admitted.iter().map(|node| rule(node, port, "tcp")));
+    }
+    rules
 }
 
 fn parse(listing: &str) -> Vec<Zone<'_>> {

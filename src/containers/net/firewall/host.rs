@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 
 use crate::cluster::overlay::Overlay;
 use crate::firewall::forwarding::{Forwarding, IPV4, IPV6};
-use crate::firewall::policy::RequiredAccess;
+use crate::firewall::policy::{ClusterPort, RequiredAccess};
 use crate::firewall::reconcile::HostFirewall;
 use crate::firewall::settings::Settings;
 use crate::kernel::nft::Nft;
@@ -22,7 +22,7 @@ pub(crate) struct HostAccess {
     firewall: Worker<HostFirewall>,
     runtime: Handle,
     applied: Option<RequiredAccess>,
-    pub(crate) cluster_port: Option<u16>,
+    pub(crate) cluster_port: Option<ClusterPort>,
     pub(crate) has_client_tunnel: bool,
 }
 
@@ -76,8 +76,12 @@ impl HostAccess {
             .try_for_each(|(switch, needed)| {
                 self.forwarding.reconcile(switch, needed, nft, routes)
             });
-        let mut required =
-            RequiredAccess::new(self.settings, networks.iter(), overlay, self.cluster_port);
+        let mut required = RequiredAccess::new(
+            self.settings,
+            networks.iter(),
+            overlay,
+            self.cluster_port.clone(),
+        );
         if let Some(overlay) = overlay.filter(|_| self.has_client_tunnel && !required.is_empty()) {
             required.add_client_tunnel(overlay);
         }

@@ -126,6 +126,7 @@ fn accept(rule: &[Match<'_>]) -> String {
         Match::Dnat => "-m conntrack --ctstate DNAT ".into(),
         Match::Icmp6 => "-p 58 ".into(),
         Match::From(address) => format!("-s {address} "),
+        Match::FromSubnet(subnet) => format!("-s {subnet} "),
         Match::To(address) => format!("-d {address} "),
         Match::Port(protocol, port) => format!("-p {protocol} --dport {port} "),
     });

@@ -9,6 +9,7 @@
 //! Each back end compares the host with `policy::RequiredAccess` and writes only on a difference. The rules
 //! match all of orc's interfaces by prefix, so starting a container does not touch the host's firewall.
 
+mod clients;
 mod firewalld;
 pub(crate) mod forwarding;
 pub(crate) mod host;
@@ -23,4 +24,5 @@ mod settings;
 mod tool;
 mod ufw;
 
+pub use crate::firewall::policy::ClusterPort;
 pub use crate::firewall::settings::{Mode, Settings};

@@ -3,7 +3,6 @@
 //! Attribute numbers are those of `linux/netfilter/nf_tables.h`.
 
 use std::fmt;
-use std::net::Ipv4Addr;
 
 use ipnet::IpNet;
 use orc_base::{Context, Result};
@@ -64,6 +63,10 @@ impl Chain {
     /// Whether it looks like a built-in chain of iptables-nft.
     pub(super) fn is_iptables(&self) -> bool {
         self.family != Family::Inet && HOOKS.iter().any(|(_, name)| *name == self.name)
+    }
+
+    pub(super) fn filters_ipv4_input(&self) -> bool {
+        self.hook == Some(HookPoint::Input) && self.family != Family::Ip6
     }
 
     /// Brings orc's rules in this chain up to date. Returns whether the chain denies by default.
@@ -134,12 +137,11 @@ impl Chain {
     }
 
     fn statements(&self, condition: Match<'_>) -> Vec<Statement> {
-        let host = |field, address: Ipv4Addr| {
-            let host = IpNet::V4(address.into());
+        let within = |field, subnet: IpNet| {
             let ipv4 =
                 (self.family == Family::Inet).then_some(Statement::MetaProtocol(EtherType::Ip));
             ipv4.into_iter()
-                .chain([Statement::InSubnet(field, host)])
+                .chain([Statement::InSubnet(field, subnet)])
                 .collect()
         };
         match condition {
@@ -148,8 +150,9 @@ impl Chain {
             Match::Established => vec![Statement::Established],
             Match::Dnat => vec![Statement::CtStatusDnat],
             Match::Icmp6 => vec![Statement::L4protoIcmp6],
-            Match::From(address) => host(Field::Source, address),
-            Match::To(address) => host(Field::Destination, address),
+            Match::From(address) => within(Field::Source, IpNet::V4(address.into())),
+            Match::FromSubnet(subnet) => within(Field::Source, subnet.into()),
+            Match::To(address) => within(Field::Destination, IpNet::V4(address.into())),
             Match::Port(protocol, port) => vec![Statement::Dport(protocol, port)],
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use orc_base::subnet::Subnet;
 use orc_host::network::cluster::CLIENT_TUNNEL_PORT;
 
 use crate::cluster::overlay::{CLIENT_INTERFACE, Overlay};
@@ -20,14 +21,24 @@ pub(super) const HOOKS: [(HookPoint, &str); 3] = [
     (HookPoint::Output, "OUTPUT"),
 ];
 
+/// The TCP port on which a node listens for other nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterPort {
+    pub port: u16,
+    /// The members that the overlay may not have yet, and the hosts that are about to join.
+    pub admitted: BTreeSet<Ipv4Addr>,
+}
+
 /// The access that orc needs through the host's firewall. The default needs none, which removes all rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RequiredAccess {
     /// Interface names; a final `+` is a wildcard.
     pub(super) interfaces: BTreeSet<String>,
     ipv6: bool,
-    /// Open to every address, because nodes join through it. Mutual TLS protects it.
-    pub(super) cluster_port: Option<u16>,
+    /// With the overlay's peers among the admitted. Clients need a rule of the administrator's.
+    pub(super) cluster_port: Option<ClusterPort>,
+    /// The pod range. Pods reach the API at the cluster port.
+    pods: Option<Subnet>,
     /// The other nodes and the UDP port. Only they get access, as VXLAN has no authentication.
     pub(super) vxlan: BTreeSet<(Ipv4Addr, u16)>,
 }
@@ -41,6 +52,7 @@ pub(super) enum Match<'a> {
     Dnat,
     Icmp6,
     From(Ipv4Addr),
+    FromSubnet(Subnet),
     To(Ipv4Addr),
     Port(Protocol, u16),
 }
@@ -50,7 +62,7 @@ impl RequiredAccess {
         settings: Settings,
         networks: impl Iterator<Item = &'a Network>,
         overlay: Option<&Overlay>,
-        cluster_port: Option<u16>,
+        mut cluster_port: Option<ClusterPort>,
     ) -> Self {
         let mut required = Self::default();
         if settings.mode == Mode::Off {
@@ -77,6 +89,10 @@ impl RequiredAccess {
                     .iter()
                     .map(|peer| (peer.address, overlay.port)),
             );
+            required.pods = Some(overlay.cluster);
+            if let Some(ClusterPort { admitted, .. }) = &mut cluster_port {
+                admitted.extend(overlay.peers.iter().map(|peer| peer.address));
+            }
         }
         required.cluster_port = cluster_port;
         required
@@ -105,7 +121,7 @@ impl RequiredAccess {
         hook: HookPoint,
         published: bool,
     ) -> Vec<Vec<Match<'_>>> {
-        use Match::{Dnat, Established, From, Icmp6, In, Out, Port, To};
+        use Match::{Dnat, Established, From, FromSubnet, Icmp6, In, Out, Port, To};
         let mut rules = Vec::new();
         if family == Family::Ip6 && !self.ipv6 {
             return rules;
@@ -127,10 +143,21 @@ impl RequiredAccess {
             }
         }
         if hook != HookPoint::Forward && family != Family::Ip6 {
-            rules.extend(
-                self.cluster_port
-                    .map(|port| vec![Port(Protocol::Tcp, port)]),
-            );
+            if let Some(ClusterPort { port, admitted }) = &self.cluster_port {
+                let port = Port(Protocol::Tcp, *port);
+                if hook == HookPoint::Input {
+                    rules.extend(admitted.iter().map(|node| vec![From(*node), port]));
+                    let from_pods = |name| Some(vec![In(name), FromSubnet(self.pods?), port]);
+                    rules.extend(
+                        self.interfaces
+                            .iter()
+                            .map(String::as_str)
+                            .filter_map(from_pods),
+                    );
+                } else {
+                    rules.push(vec![port]);
+                }
+            }
             let peer = if hook == HookPoint::Input { From } else { To };
             rules.extend(
                 self.vxlan

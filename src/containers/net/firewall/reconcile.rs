@@ -11,6 +11,7 @@ use orc_base::{Error, Result};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use crate::firewall::clients::InputFilter;
 use crate::firewall::iptables::{Iptables, chain_name};
 use crate::firewall::listing::Listing;
 use crate::firewall::nftables::{self, Chain};
@@ -50,6 +51,7 @@ pub(crate) struct UpdateReport {
     pub(crate) mode: Mode,
     /// The firewalls that deny by default.
     pub(crate) denying_firewalls: BTreeSet<String>,
+    input_filters: Vec<InputFilter>,
     pub(crate) errors: Vec<Error>,
     listings: Vec<(Family, Listing)>,
 }
@@ -127,6 +129,15 @@ impl HostFirewall {
         ports
     }
 
+    /// The command that opens the cluster port to a client, if a firewall denies by default.
+    pub(crate) fn client_command(&mut self) -> Option<String> {
+        let port = self.required.as_ref()?.cluster_port.as_ref()?.port;
+        let filters = self.update_tables().input_filters;
+        let mut commands = Vec::from_iter(filters.iter().map(|filter| filter.command(port)));
+        commands.dedup();
+        (!commands.is_empty()).then(|| commands.join(" && "))
+    }
+
     fn poll(&mut self) {
         self.polls = self.polls.saturating_add(1);
         let mut report = UpdateReport::default();
@@ -163,13 +174,19 @@ impl HostFirewall {
         }
         for chain in chains {
             if chain.table == firewalld::TABLE {
+                report.input_filters.push(InputFilter::Firewalld);
                 report.denying_firewalls.insert(chain.table);
                 continue;
             }
             match chain.reconcile(&mut self.nft, &self.tag, &required) {
-                Ok(denies) => report
-                    .denying_firewalls
-                    .extend(denies.then(|| chain.to_string())),
+                Ok(false) => {}
+                Ok(true) => {
+                    report.denying_firewalls.insert(chain.to_string());
+                    if chain.filters_ipv4_input() {
+                        let name = format!("{} {} {}", chain.family, chain.table, chain.name);
+                        report.input_filters.push(InputFilter::Nftables(name));
+                    }
+                }
                 Err(error) => report.errors.push(error),
             }
         }
@@ -245,6 +262,12 @@ impl HostFirewall {
             .any(|(_, chain)| listing.denies_by_default(chain))
         {
             report.denying_firewalls.insert(table.program());
+        }
+        if table.family == Family::Ip && listing.denies_by_default("INPUT") {
+            report.input_filters.push(match Ufw::detect(&listing) {
+                Some(_) => InputFilter::Ufw,
+                None => InputFilter::Iptables(table.program()),
+            });
         }
         report.listings.push((table.family, listing));
     }
