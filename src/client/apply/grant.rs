@@ -46,6 +46,13 @@ impl Grant<'_> {
         if self.namespace == Some("") {
             return Err(Error::invalid("--scope needs the name of a namespace"));
         }
+        if self.namespace == Some("kube-system")
+            && ["edit", "admin", "cluster-admin"].contains(&self.role)
+        {
+            return Err(Error::invalid(
+                "whoever may write in kube-system controls the cluster: choose another --scope, or omit it to grant that",
+            ));
+        }
         objects
             .get(&Target::new(&CLUSTER_ROLE, "", self.role), "")
             .await?;
@@ -83,8 +90,8 @@ impl Grant<'_> {
         Ok((user, credential.id))
     }
 
-    /// Without a Pod Security level, any user who may create pods can become root on a node. An existing
-    /// namespace keeps its labels, because its workloads may need those privileges.
+    /// An existing namespace keeps its labels, because the administrator's workloads may need more than
+    /// `baseline`. The API server holds the user to that level all the same.
     async fn ensure_namespace(&self, objects: &dyn Objects, name: &str) -> Result<()> {
         match objects.get(&Target::new(&NAMESPACE, "", name), "").await {
             Err(status) if status.reason() == Reason::NotFound => {
@@ -98,10 +105,11 @@ impl Grant<'_> {
                 ));
             }
             Ok(namespace)
-                if namespace.label(POD_SECURITY_LABEL).is_none() && self.role != "view" =>
+                if namespace.label(POD_SECURITY_LABEL) == Some("privileged")
+                    && self.role != "view" =>
             {
                 out::warning(&format!(
-                    "namespace {name} has no Pod Security level, so whoever creates pods there with kubectl can become root on a node: run `orc kube label namespace {name} {POD_SECURITY_LABEL}=baseline`"
+                    "namespace {name} has the Pod Security level privileged, so this file can become root on a node: to allow that only for administrators, run `orc kube label namespace {name} {POD_SECURITY_LABEL}-`"
                 ));
             }
             result => drop(result?),

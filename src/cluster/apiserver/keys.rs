@@ -110,6 +110,8 @@ const TABLE: &[(Setter, Impact, &str)] = &[
     (Setter::Writer, Impact::Cluster, "orc.dev/ingress orc.dev/own-namespace"),
     // Read only from the ClusterRoles that record credentials.
     (Setter::Writer, Impact::Cluster, "orc.dev/credential orc.dev/revoked orc.dev/suspended"),
+    // On a Role or RoleBinding. It only makes admission stricter.
+    (Setter::Writer, Impact::Namespace, "orc.dev/scoped-writer"),
     // An attribute of a user in a SubjectAccessReview, which can only deny access.
     (Setter::Writer, Impact::Namespace, "orc.dev/issued"),
     (Setter::Node, Impact::Host, "orc.dev/certified orc.dev/volumes orc.dev/wireguard-key"),

@@ -43,6 +43,21 @@ pub(crate) async fn read_one(
     }
 }
 
+/// One of a pod's `imagePullSecrets`: a Secret of its namespace, or else the stored login of a service.
+pub(crate) async fn read_pull_secret(
+    objects: &dyn Objects,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<SourceData>> {
+    let own = read_one(objects, namespace, SourceKind::Secret, name).await?;
+    match orc_swarm::registry::stored(namespace, name) {
+        Some(login) if own.is_none() => {
+            read_one(objects, &login.namespace, SourceKind::Secret, &login.name).await
+        }
+        _ => Ok(own),
+    }
+}
+
 fn decode_data(object: &Object) -> Result<SourceData> {
     let is_secret = object.kind() == "Secret";
     let strings = |field: &str| -> BTreeMap<String, String> {

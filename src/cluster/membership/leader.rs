@@ -33,6 +33,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the other duties wait for the built-in objects.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
 const QUOTA_RESYNC: Duration = Duration::from_secs(30);
+const LOGIN_INTERVAL: Duration = Duration::from_secs(30);
 const EVENT_GC_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Runs the controllers whenever this manager is the leader, until the store closes.
@@ -134,6 +135,9 @@ async fn run_duties(context: &ManagerContext, dirs: &Dirs) {
         repeat("quotas", QUOTA_RESYNC, || objects.restore_quotas()),
         repeat("token-secrets", RETRY_DELAY, || {
             fill_token_secrets(context, &settings.roots)
+        }),
+        repeat("registry-logins", LOGIN_INTERVAL, || {
+            orc_swarm_api::logins::reconcile(objects, clock.now())
         }),
         repeat("event-expiry", EVENT_GC_INTERVAL, || {
             delete_expired_events(objects, clock.now())

@@ -9,6 +9,7 @@ pub mod applied;
 pub mod events;
 mod find;
 mod locate;
+pub mod logins;
 mod logs;
 pub mod merge;
 mod namespace;
@@ -107,7 +108,7 @@ async fn retry_on_conflict<T, F: Future<Output = Result<T>>>(
 #[async_trait]
 impl Services for Swarm {
     async fn create_service(&self, spec: &ServiceSpec) -> Result<CreatedService> {
-        services::create_service(&*self.objects, spec, self.clock.now()).await
+        services::create_service(&*self.objects, self.tenant.as_ref(), spec, self.clock.now()).await
     }
 
     async fn list_services(&self) -> Result<Vec<Service>> {
@@ -130,7 +131,17 @@ impl Services for Swarm {
         spec: &ServiceSpec,
     ) -> Result<Vec<String>> {
         let now = self.clock.now();
-        retry_on_conflict(|| services::update(&*self.objects, name, version, spec, now)).await
+        retry_on_conflict(|| {
+            services::update(
+                &*self.objects,
+                self.tenant.as_ref(),
+                name,
+                version,
+                spec,
+                now,
+            )
+        })
+        .await
     }
 
     async fn roll_back_service(&self, name: &str, version: u64) -> Result<Vec<String>> {
@@ -139,7 +150,7 @@ impl Services for Swarm {
     }
 
     async fn remove_service(&self, name: &str) -> Result<()> {
-        retry_on_conflict(|| services::remove(&*self.objects, name)).await
+        retry_on_conflict(|| services::remove(&*self.objects, self.tenant.as_ref(), name)).await
     }
 
     async fn logs(

@@ -5,11 +5,9 @@ use std::collections::BTreeSet;
 
 use orc_base::{Error, Kind, Result, Time, random_name};
 use orc_host::container::Content;
-use orc_host::image::Credentials;
 use orc_host::swarm::{
     CreatedService, ServiceMode, ServiceSpec, SourceKind, SourceSpec, UpdateState, UpdateStatus,
 };
-use orc_kube::kinds::SECRET;
 use orc_kube::{Object, Objects, Reason, Target};
 use orc_reconcile::commit::commit;
 use orc_reconcile::operation::Action;
@@ -22,8 +20,10 @@ use orc_swarm::{registry, source};
 
 use crate::applied::{Applied, change_count};
 use crate::find::find;
+use crate::logins::Logins;
 use crate::plan::{create, delete};
 use crate::read::ignore_reasons;
+use crate::tenant::Tenant;
 use crate::transition::{Transition, set_annotation, with_update_policy};
 use crate::view::ServiceGroup;
 use crate::{admission, namespace, naming, platforms, read};
@@ -33,20 +33,22 @@ const CREATE_ATTEMPTS: usize = 3;
 
 pub(crate) async fn create_service(
     objects: &dyn Objects,
+    tenant: Option<&Tenant>,
     spec: &ServiceSpec,
     now: Time,
 ) -> Result<CreatedService> {
     for _ in 1..CREATE_ATTEMPTS {
-        match try_create(objects, spec, now).await {
+        match try_create(objects, tenant, spec, now).await {
             Err(error) if error.kind() == Kind::Conflict && spec.is_compose() => {}
             result => return result,
         }
     }
-    try_create(objects, spec, now).await
+    try_create(objects, tenant, spec, now).await
 }
 
 async fn try_create(
     objects: &dyn Objects,
+    tenant: Option<&Tenant>,
     spec: &ServiceSpec,
     now: Time,
 ) -> Result<CreatedService> {
@@ -80,6 +82,7 @@ async fn try_create(
         actions.push(create(object)?);
     }
     namespace::ensure_exists(objects, &identity.key.namespace).await?;
+    Logins::new(objects, tenant).store(spec, &identity).await?;
     let warnings = commit(objects, &actions).await?;
     Ok(CreatedService {
         id: identity.id,
@@ -95,6 +98,7 @@ async fn try_create(
 /// Updates a service, unless it has changed since `version`.
 pub(crate) async fn update(
     objects: &dyn Objects,
+    tenant: Option<&Tenant>,
     name: &str,
     version: u64,
     spec: &ServiceSpec,
@@ -156,6 +160,7 @@ pub(crate) async fn update(
     }
     let mut actions = prepared.actions;
     actions.extend(update_actions(&transition, group)?);
+    Logins::new(objects, tenant).store(spec, &identity).await?;
     let warnings = commit(objects, &actions).await?;
     Ok(prepared
         .lowered
@@ -219,7 +224,7 @@ pub(crate) async fn roll_back(
 }
 
 /// Removes a service and all objects that belong to it.
-pub async fn remove(objects: &dyn Objects, name: &str) -> Result<()> {
+pub async fn remove(objects: &dyn Objects, tenant: Option<&Tenant>, name: &str) -> Result<()> {
     let groups = read::service_groups_for(objects, name).await?;
     let group = find_main_service(&groups, name)?;
     let others = groups
@@ -237,20 +242,12 @@ pub async fn remove(objects: &dyn Objects, name: &str) -> Result<()> {
     {
         actions.push(delete(service_object)?);
     }
-    let identity = Identity::from_workload(&group.workload);
-    if identity.pull_secret.as_deref() == Some(registry::secret_name(&identity).as_str()) {
-        let target = Target::new(
-            &SECRET,
-            &identity.key.namespace,
-            &registry::secret_name(&identity),
-        );
-        // A user without access to Secrets may still remove the service.
-        let ignored = [Reason::NotFound, Reason::Forbidden];
-        if let Some(secret) = ignore_reasons(&ignored, objects.get(&target, "").await)? {
-            actions.push(delete(&secret)?);
-        }
-    }
-    commit(objects, &actions).await.map(drop)
+    let logins = Logins::new(objects, tenant);
+    let login = logins
+        .find(&Identity::from_workload(&group.workload))
+        .await?;
+    commit(objects, &actions).await?;
+    logins.delete(login).await
 }
 
 /// Finds a service by name or ID. Fails with `Unsupported` for a sidecar of another service.
@@ -352,9 +349,9 @@ impl PreparedService {
             ));
         }
         let mut references = read::references(objects).await?;
-        let mut actions = copy_sources(objects, spec, identity, &mut references).await?;
-        if let Some(credentials) = &spec.task.credentials {
-            actions.push(store_credentials(objects, spec, identity, credentials).await?);
+        let actions = copy_sources(objects, spec, identity, &mut references).await?;
+        if spec.task.credentials.is_some() {
+            identity.pull_secret = Some(registry::secret_name(identity));
         }
         let mut lowered = lower::lower(spec, identity, &references)?;
         admission::apply_pod_security(objects, &mut lowered.objects[0]).await?;
@@ -439,24 +436,4 @@ async fn existing_copy(
 
 async fn get_if_exists(objects: &dyn Objects, target: &Target) -> Result<Option<Object>> {
     ignore_reasons(&[Reason::NotFound], objects.get(target, "").await)
-}
-
-/// Creates or updates the pull Secret, with which the nodes pull the image.
-async fn store_credentials(
-    objects: &dyn Objects,
-    spec: &ServiceSpec,
-    identity: &mut Identity,
-    credentials: &Credentials,
-) -> Result<Action> {
-    let secret = registry::pull_secret(identity, &spec.task.container.image, credentials)?;
-    let target = Target::for_object(&SECRET, &secret);
-    identity.pull_secret = Some(secret.name().to_owned());
-    match get_if_exists(objects, &target).await? {
-        None => create(&secret.into_value()),
-        Some(existing) => {
-            let data = serde_json::json!({ "data": secret.at(&["data"]) });
-            let action = crate::plan::patch(&existing, data)?;
-            Ok(action)
-        }
-    }
 }

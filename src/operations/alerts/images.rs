@@ -8,8 +8,6 @@ use orc_compose::model::outdated::{OUTDATED, OutdatedSettings};
 use orc_compose::outdated::{self, ImageStatus, Status};
 use orc_compose::record::{Location, Record};
 use orc_docker_api::health::Problem;
-use orc_kube::kinds::SECRET;
-use orc_kube::{ListOptions, Scope};
 use tokio::task::JoinSet;
 
 use crate::problem;
@@ -139,12 +137,8 @@ async fn check(sources: Sources, subject: Arc<Subject>) -> Result<Vec<ImageStatu
     let mut logins = Vec::new();
     if *is_cluster {
         let (objects, namespace) = ((sources.objects)().await?, orc_swarm::names::label(project));
-        let secrets = within_timeout(objects.list(
-            &Scope::namespaced(&SECRET, &namespace),
-            &ListOptions::default(),
-        ))
-        .await?;
-        logins.extend(secrets.items.iter().filter_map(orc_swarm::registry::login));
+        let secrets = within_timeout(orc_swarm::registry::list_for(&*objects, &namespace)).await?;
+        logins.extend(secrets.iter().filter_map(orc_swarm::registry::login));
     }
     Ok(outdated::check(&*sources.host, &images, &logins, settings.tags).await)
 }

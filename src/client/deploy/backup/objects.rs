@@ -33,9 +33,8 @@ pub(super) async fn connect_api(
 
 /// The Secrets of a project's namespace.
 pub(super) async fn secrets(connection: &dyn Connection, project: &str) -> Result<Vec<Object>> {
-    let scope = Scope::namespaced(&kinds::SECRET, &orc_swarm::names::label(project));
     let api = connect_api(connection).await?;
-    Ok(api.list(&scope, &ListOptions::default()).await?.items)
+    Ok(orc_swarm::registry::list_for(&api, &orc_swarm::names::label(project)).await?)
 }
 
 pub(super) fn pod_spec(object: &Value) -> Option<&'static str> {

@@ -59,7 +59,12 @@ pub(crate) struct Inherited(BTreeMap<String, (String, Credentials)>);
 
 impl Inherited {
     pub(crate) fn new(secrets: &[Object]) -> Self {
-        let login = |secret: &Object| Some((secret.name().to_owned(), registry::login(secret)?));
+        let login = |secret: &Object| {
+            Some((
+                registry::used_as(secret).1.to_owned(),
+                registry::login(secret)?,
+            ))
+        };
         Self(secrets.iter().filter_map(login).collect())
     }
 
@@ -72,7 +77,7 @@ impl Inherited {
     }
 }
 
-/// Only a refusal counts, because the namespace's editors can read a stored login.
+/// Only a refusal counts, because the namespace's editors can pull with a stored login.
 async fn is_private<F>(check: impl Fn(Credentials) -> F, login: &Credentials) -> Result<bool>
 where
     F: Future<Output = Result<()>>,

@@ -134,9 +134,13 @@ fn require_used_on_node(node: &str, attributes: &Attributes) -> Decision {
     if name.is_empty() || attributes.namespace.is_empty() {
         return Decision::Deny;
     }
+    // A service's registry login is stored outside the namespace of the pods that use it.
+    let (namespace, name) = orc_swarm::registry::pull_name(&attributes.namespace, name)
+        .filter(|_| attributes.resource == "secrets")
+        .unwrap_or((&attributes.namespace, name));
     Decision::AllowIf(NodeCondition::UsesObject {
         resource: attributes.resource.clone(),
-        namespace: attributes.namespace.clone(),
+        namespace: namespace.to_owned(),
         name: name.to_owned(),
         node: node.to_owned(),
     })

@@ -201,3 +201,13 @@ async fn requests() {
 async fn warnings() {
     replay("warnings").await;
 }
+
+#[tokio::test]
+async fn server_side_apply() {
+    replay("apply").await;
+}
+
+#[tokio::test]
+async fn scoped_users() {
+    replay("scoped-users").await;
+}

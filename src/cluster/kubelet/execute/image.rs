@@ -15,7 +15,6 @@ use crate::images::credentials::credentials;
 use crate::images::mounted;
 use crate::images::source::Source;
 use crate::sources;
-use crate::translate::inputs::SourceKind;
 
 /// Ensures that the container's image is present, according to its pull policy.
 pub(crate) async fn image(
@@ -89,21 +88,25 @@ pub(crate) async fn image(
 }
 
 /// The credentials for the image's registry from the pod's `imagePullSecrets`.
-async fn pull_credentials(
+pub(super) async fn pull_credentials(
     ctx: &OperationContext,
     desired: &DesiredPod,
     image: &str,
 ) -> Result<Vec<orc_host::image::Credentials>> {
     let secrets = desired.spec().image_pull_secrets.iter().flatten();
-    let names: BTreeSet<(SourceKind, String)> = secrets
-        .filter(|secret| !secret.name.is_empty())
-        .map(|secret| (SourceKind::Secret, secret.name.clone()))
+    let names: BTreeSet<&str> = secrets
+        .map(|secret| secret.name.as_str())
+        .filter(|name| !name.is_empty())
         .collect();
     let objects = &*ctx.shared.deps.objects;
-    // A missing Secret is not an error: the image may be public.
-    let found = sources::read(objects, desired.pod.namespace(), names).await?;
-    let missing = found.iter().filter(|(_, data)| data.is_none());
-    let missing = Vec::from_iter(missing.map(|((_, name), _)| name.as_str()));
+    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    for name in names {
+        match sources::read_pull_secret(objects, desired.pod.namespace(), name).await? {
+            Some(data) => found.push(data),
+            // This is not an error: the image may be public.
+            None => missing.push(name),
+        }
+    }
     if !missing.is_empty() {
         let message = format!(
             "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
@@ -112,5 +115,5 @@ async fn pull_credentials(
         let reason = "FailedToRetrieveImagePullSecret";
         ctx.shared.record_event(&desired.pod, true, reason, message);
     }
-    Ok(credentials(found.values().flatten(), image))
+    Ok(credentials(found.iter(), image))
 }

@@ -11,18 +11,16 @@ use k8s_openapi::api::core::v1::Volume;
 use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::volume::{VolumeContent, VolumeFile, VolumeSpec};
 use orc_kube::pki::workload;
-use orc_reconcile::object::ResourceExt;
 
 use crate::desired::DesiredPod;
 use crate::execute::context::OperationContext;
+use crate::execute::image::pull_credentials;
 use crate::execute::inputs::gather_inputs;
 use crate::execute::outcome::{CREATING, Failure};
 use crate::execute::{identity, storage, token};
-use crate::images::credentials::credentials;
 use crate::projected::{Projected, TokenRequest};
-use crate::sources;
 use crate::translate::content::{self, Tokens};
-use crate::translate::inputs::{PodInputs, References, SourceKind};
+use crate::translate::inputs::{PodInputs, References};
 use crate::translate::volumes::{self, Backing};
 
 /// A token is renewed after this time at the latest.
@@ -252,14 +250,7 @@ async fn ensure_image(
     let policy = policy.unwrap_or("IfNotPresent");
     let images = &ctx.shared.images;
     if images.find_local(image, policy).await?.is_none() {
-        let secrets = desired.spec().image_pull_secrets.iter().flatten();
-        let named = secrets.filter(|secret| !secret.name.is_empty());
-        let names = named
-            .map(|secret| (SourceKind::Secret, secret.name.clone()))
-            .collect();
-        let found =
-            sources::read(&*ctx.shared.deps.objects, desired.pod.namespace(), names).await?;
-        let credentials = credentials(found.values().flatten(), image);
+        let credentials = pull_credentials(ctx, desired, image).await?;
         images.pull(image, policy, credentials).await?;
     }
     Ok(())

@@ -47,6 +47,13 @@ pub fn check(spec: &ServiceSpec, others: &[ServiceSpec]) -> Result<()> {
     )
 }
 
+/// The pod template of a service, with placeholders for its networks, secrets and configs.
+pub fn pod_template(spec: &ServiceSpec, identity: &Identity) -> Result<serde_json::Value> {
+    let references = placeholder_references(spec);
+    let template = template::template(spec, identity, &references, &mut Warnings::default())?;
+    Ok(serde_json::to_value(template)?)
+}
+
 /// Checks new services and networks against those of another project in the same namespace: `my_app` and `my-app`.
 pub fn check_projects(
     services: &[ServiceSpec],

@@ -24,6 +24,7 @@ mod references;
 mod request;
 mod resize;
 mod routes;
+mod scoped;
 mod service_account;
 mod storage;
 mod subjects;
@@ -52,6 +53,7 @@ const PLUGINS: &[&dyn Plugin] = &[
     &resize::PodResize,
     &pod_security::PodSecurity,
     &pod_security::TemplateSecurity,
+    &scoped::ScopedUsers,
     &ports::NodePorts,
     &boundary::NamespaceBoundary,
     &escalation::RoleEscalation,
@@ -116,6 +118,7 @@ impl Request<'_> {
 
     /// Runs both phases for a delete, eviction, binding, token or connect request, which cannot be mutated.
     pub(crate) async fn check(&self, target: &Target, object: Option<&Object>) -> Result<()> {
+        scoped::check_connection(self, target).await?;
         if self.is_extensible() {
             webhook::mutate(self, target, &mut object.cloned()).await?;
         }

@@ -13,7 +13,7 @@ use crate::auth::decision::{ADAPTER, SESSION};
 use crate::local::admission::extras;
 use crate::local::admission::request::{Plugin, Request};
 
-const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
+pub(super) const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 const WARN: &str = "pod-security.kubernetes.io/warn";
 const LEVELS: [&str; 3] = ["privileged", "baseline", "restricted"];
 const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
@@ -54,13 +54,7 @@ impl Plugin for PodSecurity {
                 _ => Ok(()),
             };
         }
-        // A pod that predates the label keeps running, and updates that do not affect security are allowed.
-        let is_same = |old: &Object| {
-            old.annotation(EXTRAS) == object.annotation(EXTRAS)
-                && apparmor_annotations(old).eq(apparmor_annotations(object))
-                && containers(old).eq(containers(object))
-        };
-        if request.old.is_some_and(is_same) {
+        if request.old.is_some_and(|old| is_same(old, object)) {
             return Ok(());
         }
         let namespace = request
@@ -75,6 +69,13 @@ impl Plugin for PodSecurity {
         }
         Ok(())
     }
+}
+
+/// Whether an update leaves alone what affects security. A pod that predates the level keeps running.
+pub(super) fn is_same(old: &Object, new: &Object) -> bool {
+    old.annotation(EXTRAS) == new.annotation(EXTRAS)
+        && apparmor_annotations(old).eq(apparmor_annotations(new))
+        && containers(old).eq(containers(new))
 }
 
 /// Emits one warning per distinct set of violations, worded as in kube-apiserver.
@@ -104,7 +105,7 @@ async fn warn_of_existing_pods(request: &Request<'_>, namespace: &str, level: &s
 }
 
 /// Describes the checks of `level` that the pod fails, if any.
-fn violation(level: Option<&str>, pod: &Object) -> Option<String> {
+pub(super) fn violation(level: Option<&str>, pod: &Object) -> Option<String> {
     failed_checks(level, pod)
         .map(|(level, checks)| format!("PodSecurity \"{level}:latest\": {checks}"))
 }

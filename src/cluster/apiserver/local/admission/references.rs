@@ -90,9 +90,9 @@ struct Collector {
 }
 
 #[derive(Deserialize)]
-struct Revision {
-    spec: ServiceSpec,
-    objects: Vec<Value>,
+pub(super) struct Revision {
+    pub(super) spec: ServiceSpec,
+    pub(super) objects: Vec<Value>,
 }
 
 impl Collector {
