@@ -257,7 +257,6 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "dashboard",
         &[
-            "alerts",
             "apply",
             "base",
             "commands",

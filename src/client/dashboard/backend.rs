@@ -10,13 +10,14 @@ use orc_kube::remote::RemoteObjects;
 use tokio::sync::Mutex;
 
 use crate::projects::Projects;
+use crate::vault::Vault;
 
 /// Dashboard options.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// The port on 127.0.0.1; 0 picks a free one.
     pub port: u16,
-    /// Rejects actions and terminals.
+    /// Rejects actions, terminals and requests for hidden values.
     pub read_only: bool,
     /// The host of a remote daemon, for links to its published ports.
     pub remote_host: Option<String>,
@@ -26,6 +27,7 @@ pub(crate) struct Backend {
     pub(crate) options: Options,
     pub(crate) daemon: Arc<Client>,
     pub(crate) projects: Projects,
+    pub(crate) vault: Arc<Vault>,
     pub(crate) cluster: Mutex<Option<Arc<RemoteObjects>>>,
 }
 

@@ -1,8 +1,8 @@
 //! The server behind `orc ui`: a client of the Docker and Kubernetes APIs that serves the web app in `web/`.
 //!
-//! The web app reads only through `read`, which redacts secret values, and writes only through `actions` and
-//! `terminal`, which `--read-only` disables. `auth` authenticates requests to all three. Start reading at
-//! [`Dashboard`], then `routes`.
+//! The web app reads only through `read`, in which `hide` moves what may be secret to the `vault`. It gets a value
+//! from there only on request, and writes only through `actions` and `terminal`; `--read-only` disables all three.
+//! `auth` authenticates every request. Start reading at [`Dashboard`], then `routes`.
 //!
 //! ```ignore
 //! let dashboard = Dashboard::bind(client, options).await?;
@@ -15,6 +15,7 @@ mod auth;
 mod backend;
 mod backups;
 mod browser;
+mod hide;
 mod projection;
 mod projects;
 mod read;
@@ -22,6 +23,7 @@ mod reply;
 mod routes;
 mod server;
 mod terminal;
+mod vault;
 mod websocket;
 
 pub use backend::Options;

@@ -71,7 +71,7 @@ impl<'de> Visitor<'de> for List<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
         let mut kept = Vec::new();
         while let Some(item) = items.next_element_seed(self.0)? {
-            // `edit` may redact a string in an array based on its neighbors, so items must be objects.
+            // `edit` knows a value by the key that it is under, so items must be objects.
             if !item.is_object() {
                 return Err(A::Error::custom("an item of the list is not an object"));
             }

@@ -3,7 +3,6 @@
 //! Those operations are not `Send`, so they are queued for the task that runs the dashboard.
 
 use futures_util::{StreamExt as _, stream};
-use orc_alerts::redact::{Secrets, redact};
 use orc_base::{Error, Result};
 use orc_compose::converge::MAX_CONCURRENCY;
 use orc_compose::model::Project;
@@ -191,16 +190,15 @@ impl Queue {
     }
 }
 
-/// The revisions of a project, oldest first. The Compose file is parsed so that its secret values can be
-/// redacted.
+/// The revisions of a project, oldest first. The Compose file is parsed so that its values can be
+/// hidden.
 fn revisions(record: Record, project: &str) -> Result<Value> {
     let mut revisions = Vec::new();
     for revision in record.revisions {
-        let mut file = documents::read(project, &revision.text)?
+        let file = documents::read(project, &revision.text)?
             .first()
             .map(Document::json)
             .unwrap_or_default();
-        redact(&mut file, Secrets::ByName);
         let images = revision
             .services
             .into_iter()

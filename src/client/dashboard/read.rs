@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use futures_util::{SinkExt as _, StreamExt as _, TryStreamExt as _};
 use hyper::StatusCode;
-use orc_alerts::redact::{Secrets, redact};
 use orc_base::task::blocking;
 use orc_base::{Error, Result, url};
 use orc_host::stream::{Bytes, Stream};
@@ -17,8 +16,10 @@ use tokio_util::codec::{FramedRead, LinesCodec};
 use tokio_util::io::StreamReader;
 
 use crate::backend::Backend;
+use crate::hide::{Format, hide};
 use crate::projection::Projection;
 use crate::reply::{self, JSON, Reply};
+use crate::vault::Vault;
 use crate::websocket::{self, Socket, closed_error};
 
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
@@ -32,8 +33,8 @@ pub(crate) struct ReadRequest {
     accept: Option<&'static str>,
     target: String,
     fields: Projection,
-    /// How to redact the response. `None` for responses that contain no configuration.
-    secrets: Option<Secrets>,
+    /// `None` for responses that contain no configuration.
+    format: Option<Format>,
 }
 
 impl ReadRequest {
@@ -52,7 +53,7 @@ impl ReadRequest {
         {
             return Err(denied());
         }
-        let (mut accept, secrets) = match &segments[..] {
+        let (mut accept, format) = match &segments[..] {
             [
                 "docker",
                 "orc",
@@ -61,27 +62,31 @@ impl ReadRequest {
             ]
             | ["docker", "orc", "v1", "sources", _, "log"]
             | ["docker", "orc", "v1", "resources", _] => (None, None),
-            ["docker", "info" | "events" | "nodes" | "networks"]
+            ["docker", "events"] => (None, Some(Format::Events)),
+            ["docker", "info" | "nodes" | "networks"]
             | ["docker", "containers", "json"]
             | ["docker", "containers", _, "json"]
             | ["docker", "system", "df"]
             | ["docker", "orc", "cluster"]
             | ["docker", "orc", "v1", "backups", "policies"]
             | ["docker", "orc", "v1", "cluster", "standbys" | "volumes"] => {
-                (None, Some(Secrets::ByName))
+                (None, Some(Format::Docker))
             }
             ["kube", "api" | "apis"] => (Some(JSON), None),
             ["kube", "api", _, rest @ ..] | ["kube", "apis", _, _, rest @ ..] => {
-                let secrets = match rest {
-                    ["secrets", ..] | ["namespaces", _, "secrets", ..] => Secrets::AllData,
-                    _ => Secrets::ByName,
+                let format = match rest {
+                    _ if segments[1] == "apis" && !is_built_in(segments[2]) => {
+                        Format::CustomResources
+                    }
+                    ["secrets", ..] | ["namespaces", _, "secrets", ..] => Format::Secrets,
+                    _ => Format::Kubernetes,
                 };
                 // Allow a collection or an object. Longer paths are subresources, and `watch` is a deprecated
                 // prefix.
                 match rest {
                     ["watch", ..] => return Err(denied()),
                     [] | [_] | [_, _] | ["namespaces", _, _] | ["namespaces", _, _, _] => {
-                        (Some(JSON), Some(secrets))
+                        (Some(JSON), Some(format))
                     }
                     _ => return Err(denied()),
                 }
@@ -95,6 +100,8 @@ impl ReadRequest {
         let mut fields = Projection::default();
         for (name, value) in query {
             match name.as_str() {
+                // Without its variables, their values could not be masked in the rest of a container.
+                "fields" if matches!(segments[..], ["docker", "containers", _, "json"]) => {}
                 "fields" => fields = value.parse()?,
                 "table" => accept = accept.map(|_| TABLE),
                 _ => url::append_parameter(&mut target, name, value),
@@ -104,7 +111,7 @@ impl ReadRequest {
             accept,
             target,
             fields,
-            secrets,
+            format,
         })
     }
 
@@ -117,11 +124,12 @@ impl ReadRequest {
         Ok(Box::pin(body.await?.map_err(Error::from)))
     }
 
-    fn filter(&self, json: String) -> Result<String> {
-        let Some(secrets) = self.secrets else {
+    fn filter(&self, json: String, vault: &Vault) -> Result<String> {
+        let Some(format) = self.format else {
             return Ok(json);
         };
-        self.fields.apply(&json, &|value| redact(value, secrets))
+        self.fields
+            .apply(&json, &|value| hide(value, format, vault))
     }
 
     pub(crate) async fn fetch(self, backend: &Backend) -> Result<Reply> {
@@ -137,10 +145,11 @@ impl ReadRequest {
         }
         let json =
             String::from_utf8(json).map_err(|_| Error::invalid("the response is not JSON"))?;
+        let vault = backend.vault.clone();
         Ok(reply::new(
             StatusCode::OK,
             JSON,
-            blocking(move || self.filter(json)).await?,
+            blocking(move || self.filter(json, &vault)).await?,
         ))
     }
 
@@ -153,7 +162,8 @@ impl ReadRequest {
             let mut batch = Some(Vec::new());
             while let Some(lines) = batch {
                 let filter = |line: Result<String, _>| {
-                    self.filter(line.map_err(|error| Error::unavailable(format!("{error}")))?)
+                    let line = line.map_err(|error| Error::unavailable(format!("{error}")))?;
+                    self.filter(line, &backend.vault)
                 };
                 let items: Vec<String> = lines.into_iter().map(filter).collect::<Result<_>>()?;
                 sender
@@ -171,6 +181,11 @@ impl ReadRequest {
         drop(sender);
         websocket::close(socket, result).await;
     }
+}
+
+/// Whether Kubernetes defines the kinds of an API group.
+fn is_built_in(group: &str) -> bool {
+    matches!(group, "apps" | "autoscaling" | "batch" | "policy") || group.ends_with(".k8s.io")
 }
 
 #[cfg(test)]
@@ -205,7 +220,7 @@ mod tests {
         let read = ReadRequest::parse("/api/kube/api/v1/secrets", &[fields]).unwrap();
         let list = r#"{"kind":"SecretList","metadata":{"resourceVersion":"7"},"items":[{"data":{"a":"b"},"type":"x"},{}]}"#;
         assert_eq!(
-            read.filter(list.into()).unwrap(),
+            read.filter(list.into(), &Vault::default()).unwrap(),
             r#"{"items":[{"data":{"a":"<hidden>"}},{}],"metadata":{"resourceVersion":"7"}}"#
         );
     }
@@ -220,7 +235,8 @@ mod tests {
         ] {
             let read = ReadRequest::parse(&format!("/api/kube/api/v1/{path}"), &[]).unwrap();
             assert_eq!(
-                read.filter(r#"{"data":{"a":"b"}}"#.into()).unwrap(),
+                read.filter(r#"{"data":{"a":"b"}}"#.into(), &Vault::default())
+                    .unwrap(),
                 r#"{"data":{"a":"<hidden>"}}"#
             );
         }

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use crate::auth::{Authenticator, is_same_origin};
 use crate::backend::Backend;
+use crate::hide::{self, Format};
 use crate::read::ReadRequest;
 use crate::reply::{self, Reply};
 use crate::{actions, projects, terminal, websocket};
@@ -74,12 +75,20 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
             "readOnly": backend.options.read_only,
             "remoteHost": backend.options.remote_host,
         }))),
-        ("GET", "/api/revisions") => Ok(reply::json(
-            &backend
+        ("GET", "/api/revisions") => {
+            let mut revisions = backend
                 .projects
                 .perform(parameter("project"), projects::Operation::Revisions)
-                .await?,
-        )),
+                .await?;
+            hide::hide(&mut revisions, Format::Compose, &backend.vault);
+            Ok(reply::json(&revisions))
+        }
+        // A `POST`, so that `--read-only` refuses it.
+        ("POST", "/api/reveal") => {
+            let number = parameter("number").parse();
+            let number = number.map_err(|_| Error::invalid("invalid `number`"))?;
+            Ok(reply::json(&backend.vault.reveal(number)?.into()))
+        }
         ("GET", "/api/outdated") => {
             let rows = backend
                 .projects
@@ -119,8 +128,11 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
                 .daemon
                 .inspect_container(&parameter("container"))
                 .await?;
-            let diagnosis =
+            let mut diagnosis =
                 Diagnosis::examine(&*backend.daemon, &container, SystemClock.now()).await;
+            if let Some(output) = &mut diagnosis.probe {
+                hide::mask(output, &container.env);
+            }
             Ok(reply::json(&json!({
                 "failed": diagnosis.failed,
                 "summary": diagnosis.summary(),

@@ -47,6 +47,7 @@ impl Dashboard {
                 options,
                 daemon,
                 projects,
+                vault: Default::default(),
                 cluster: Default::default(),
             }),
             listener,

@@ -2,8 +2,7 @@
 //! webhook.
 //!
 //! Start at [`Sources::problems`], which collects the current problems. [`Receivers`] polls the same sources
-//! and posts their changes, and the releases of projects, to each [`Webhook`]. [`redact`] removes secrets from what is shown or
-//! sent.
+//! and posts their changes, and the releases of projects, to each [`Webhook`]. `redact` removes secrets from their reasons.
 //!
 //! ```ignore
 //! let problems = sources.problems().await;
@@ -29,7 +28,7 @@ mod notifier;
 mod problem;
 mod projects;
 mod receivers;
-pub mod redact;
+mod redact;
 mod releases;
 mod routes;
 mod sources;

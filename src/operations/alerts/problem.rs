@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use orc_base::Error;
 use orc_docker_api::health::Problem;
 
-use crate::redact::{Secrets, redact_text};
+use crate::redact::redact_text;
 
 const MAX_REASON_BYTES: usize = 500;
 pub(crate) const CRASH_LOOP: &str = "CrashLoop";
@@ -13,7 +13,7 @@ pub(crate) const UNCHECKED: &str = "Unchecked";
 
 pub(crate) fn new(kind: &str, project: &str, name: &str, status: &str, reason: &str) -> Problem {
     let mut reason = reason.to_owned();
-    redact_text(&mut reason, Secrets::ByName);
+    redact_text(&mut reason);
     reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
     Problem {
         kind: kind.to_owned(),

@@ -1,24 +1,14 @@
-//! Hides secret values before they reach the dashboard's page or a webhook.
+//! Hides secrets in the reason of a problem before it reaches a webhook.
 //!
-//! The data of a Secret is always hidden. Elsewhere, a value is recognised by the name of its variable,
-//! field or flag, or as a private key or the password of a URL.
+//! A reason can quote a program or a server, whose secrets orc does not know. They are recognized by the name of
+//! their variable or flag, or as a private key or the password of a URL.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
-use serde_json::Value;
 
 const HIDDEN: &str = "<hidden>";
-
-/// Which values in a document count as secret.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Secrets {
-    /// Values that are recognized by their name or form.
-    ByName,
-    /// Also every `data` field, for a document with Secret objects.
-    AllData,
-}
 
 const SENSITIVE_WORDS: &str = r"pass(?:word|wd|phrase|\b|_)|[_-]pwd?\b|secret|token|credential|auth(?:orization)?\b|cookie\b|(?:api|access|private|[_-])key\b";
 
@@ -48,70 +38,7 @@ fn is_sensitive(name: &str) -> bool {
     SENSITIVE.is_match(name) && !REFERENCE.is_match(name)
 }
 
-/// Replaces the secrets of a document.
-pub fn redact(value: &mut Value, secrets: Secrets) {
-    match value {
-        Value::String(text) => redact_text(text, secrets),
-        Value::Array(items) => {
-            let mut follows_flag = false;
-            for item in items {
-                let flag = item
-                    .as_str()
-                    .filter(|text| text.starts_with('-') && !text.contains('='));
-                let is_flag = flag.is_some_and(is_sensitive);
-                if std::mem::replace(&mut follows_flag, is_flag) {
-                    hide(item);
-                } else {
-                    redact(item, secrets);
-                }
-            }
-        }
-        Value::Object(fields) => {
-            let is_secret = fields.get("kind").is_some_and(|kind| kind == "Secret");
-            let secrets = if is_secret { Secrets::AllData } else { secrets };
-            for (key, field) in fields {
-                match (key.as_str(), field) {
-                    ("data" | "stringData", field) if secrets == Secrets::AllData => hide(field),
-                    ("env" | "httpHeaders", field) => redact_variables(field, secrets),
-                    (name, field @ (Value::String(_) | Value::Number(_))) if is_sensitive(name) => {
-                        hide(field);
-                    }
-                    (_, field) => redact(field, secrets),
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
-/// Redacts a pod's `env` or a probe's headers. A projection can omit the name, in which case the value is
-/// hidden too.
-fn redact_variables(variables: &mut Value, secrets: Secrets) {
-    for variable in variables.as_array_mut().into_iter().flatten() {
-        if variable["name"].as_str().is_none_or(is_sensitive) {
-            variable.get_mut("value").into_iter().for_each(hide);
-        }
-    }
-    redact(variables, secrets);
-}
-
-fn hide(value: &mut Value) {
-    match value {
-        Value::Object(fields) => fields.values_mut().for_each(hide),
-        Value::Null => {}
-        other => *other = HIDDEN.into(),
-    }
-}
-
-pub(crate) fn redact_text(text: &mut String, secrets: Secrets) {
-    // Annotations hold whole objects, such as kubectl's last applied configuration.
-    if text.starts_with('{')
-        && let Ok(mut inner) = serde_json::from_str::<Value>(text)
-    {
-        redact(&mut inner, secrets);
-        *text = inner.to_string();
-        return;
-    }
+pub(crate) fn redact_text(text: &mut String) {
     if !PREFILTER.is_match(text) {
         return;
     }
@@ -148,48 +75,42 @@ pub(crate) fn redact_text(text: &mut String, secrets: Secrets) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
+    fn redacted(text: &str) -> String {
+        let mut text = text.to_owned();
+        redact_text(&mut text);
+        text
+    }
+
     #[test]
-    fn hides_values_wherever_configuration_has_them() {
-        for mut value in [
-            json!({ "Env": ["POSTGRES_PASSWORD=hunter2", "AWS_SECRET_ACCESS_KEY=hunter2", "DB_PASS=a b\nhunter2"] }),
-            json!({ "Env": ["TLS=-----BEGIN PRIVATE KEY-----\nhunter2", "URL=postgres://app:hun@hunter2@db/shop"] }),
-            json!({ "Env": ["DSN=app:hunter2@tcp(db:3306)/shop", "DB=app:hunter2@/shop"] }),
-            json!({ "Cmd": ["redis-server", "--requirepass", "hunter2", "--api-key=hunter2"] }),
-            json!({ "Command": "sh -c 'MYSQL_PWD=hunter2 mysql'", "b": "login --password hunter2" }),
-            json!({ "env": [{ "name": "GITHUB_TOKEN", "value": "hunter2" }, { "value": "hunter2" }] }),
-            json!({ "httpGet": { "httpHeaders": [{ "name": "Authorization", "value": "Bearer hunter2" }, { "name": "Cookie", "value": "id=hunter2" }] } }),
-            json!({ "manifest": json!({ "kind": "Secret", "stringData": { "a": "hunter2" } }).to_string() }),
-            json!({ "environment": { "JWT_SECRET": "hunter2" }, "data": { "app.ini": "user = a\npassword = hunter2\n" } }),
-            json!({ "orc.dev/applied": json!({ "extras": json!({ "env": ["APP_KEY=hunter2"] }).to_string() }).to_string() }),
+    fn hides_what_a_message_quotes() {
+        for text in [
+            "POSTGRES_PASSWORD=hunter2",
+            "AWS_SECRET_ACCESS_KEY=hunter2",
+            "DB_PASS=a b\nhunter2",
+            "TLS=-----BEGIN PRIVATE KEY-----\nhunter2",
+            "URL=postgres://app:hun@hunter2@db/shop",
+            "DSN=app:hunter2@tcp(db:3306)/shop",
+            "DB=app:hunter2@/shop",
+            "sh -c 'MYSQL_PWD=hunter2 mysql'",
+            "login --password hunter2",
+            "user = a\npassword = hunter2\n",
         ] {
-            redact(&mut value, Secrets::ByName);
-            assert!(!value.to_string().contains("hunter2"), "{value}");
+            assert!(!redacted(text).contains("hunter2"), "{text}");
         }
-        let applied = json!({ "stringData": { "a": "hunter2" } }).to_string();
-        let mut secret =
-            json!({ "data": { "a": "hunter2" }, "annotations": { "last-applied": applied } });
-        redact(&mut secret, Secrets::AllData);
-        assert!(!secret.to_string().contains("hunter2"), "{secret}");
     }
 
     #[test]
     fn leaves_references_and_ordinary_values() {
-        let value = json!({
-            "Env": ["POSTGRES_PASSWORD_FILE=/run/secrets/db", "PWD=/app", "URL=http://db:5432/shop"],
-            "env": [{ "name": "PASSWORD", "valueFrom": { "secretKeyRef": { "name": "db", "key": "password" } } }],
-            "secret": { "secretName": "db" },
-            "topologyKey": "zone",
-            "image": "auth:1.2",
-            "automountServiceAccountToken": false,
-            "message": "secret \"db\" not found",
-            "Cmd": ["--password-file", "/run/secrets/db"],
-        });
-        let mut redacted = value.clone();
-        redact(&mut redacted, Secrets::ByName);
-        assert_eq!(redacted, value);
+        for text in [
+            "POSTGRES_PASSWORD_FILE=/run/secrets/db",
+            "PWD=/app",
+            "URL=http://db:5432/shop",
+            "auth:1.2",
+            "secret \"db\" not found",
+        ] {
+            assert_eq!(redacted(text), text);
+        }
     }
 }

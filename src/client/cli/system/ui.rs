@@ -22,7 +22,7 @@ pub(crate) struct Ui {
     /// Do not open a browser
     #[arg(long)]
     no_open: bool,
-    /// Refuse all actions and terminals
+    /// Refuse all actions, terminals and requests for hidden values
     #[arg(long)]
     read_only: bool,
 }

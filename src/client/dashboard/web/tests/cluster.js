@@ -4,7 +4,20 @@ import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { after, afterEach, before, test } from "node:test";
 
-import { act, compose, eventually, link, look, openTab, region, sh, shows, startBrowser, startUi } from "./support.js";
+import {
+  act,
+  compose,
+  eventually,
+  link,
+  look,
+  openTab,
+  region,
+  reveal,
+  sh,
+  shows,
+  startBrowser,
+  startUi,
+} from "./support.js";
 
 let ui, browser, page;
 
@@ -76,7 +89,9 @@ test("a stack has its graph, scales, and rolls back", async () => {
   await look(page, "stack");
   onManager("orc service update -d --env-add RELEASE=two shop_web");
   await page.goto(`${ui.origin}/namespaces/shop?tab=revisions&service=web`);
-  await shows(page.locator("ins"), "value: two");
+  const changed = page.locator("ins").filter({ hasText: "value:" });
+  await reveal(changed);
+  await shows(changed, /^two$/);
   await act(page, "Roll back", "web to revision 1");
   assert.match(onManager("orc service inspect -f '{{.Spec.TaskTemplate.ContainerSpec.Env}}' shop_web"), /RELEASE=one/);
 });
@@ -147,9 +162,16 @@ test("every kind is a live table and YAML, without the values of secrets", async
   await link(page, "login").click();
   await shows(page, "a: <hidden>");
   await look(page, "resource-yaml");
+  onManager(
+    "kubectl create configmap app --from-literal=a='requirepass hunter2' --dry-run=client -o yaml | kubectl apply -f -",
+  );
+  await page.goto(`${ui.origin}/resources/configmaps/default/app`);
+  await reveal(page);
+  await shows(page, "a: requirepass hunter2");
   for (const path of [
     "api/v1/secrets",
     "api/v1/secrets?table=1&includeObject=Object",
+    "api/v1/configmaps",
     "api/v1/pods",
     "apis/apps/v1/deployments",
   ]) {

@@ -4,7 +4,20 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { after, afterEach, before, test } from "node:test";
 
-import { act, compose, eventually, link, look, openTab, region, sh, shows, startBrowser, startUi } from "./support.js";
+import {
+  act,
+  compose,
+  eventually,
+  link,
+  look,
+  openTab,
+  region,
+  reveal,
+  sh,
+  shows,
+  startBrowser,
+  startUi,
+} from "./support.js";
 
 const MARKUP = "<img src=x onerror=alert(1)>";
 let ui, browser, page;
@@ -118,8 +131,13 @@ test("a destructive action asks first, and works from the keyboard", async () =>
 test("revisions show their differences, and roll back", async () => {
   sh(`RELEASE=two ${compose} up -d`);
   await link(page, "Revisions").click();
-  await shows(page.locator("ins"), "RELEASE: two");
-  await shows(page.locator("del"), "RELEASE: one");
+  for (const [line, value] of [
+    [page.locator("ins").filter({ hasText: "RELEASE:" }), "two"],
+    [page.locator("del").filter({ hasText: "RELEASE:" }), "one"],
+  ]) {
+    await reveal(line);
+    await shows(line, new RegExp(`^${value}$`));
+  }
   assert.doesNotMatch(await (await ui.api("revisions?project=shop")).text(), /hunter2/);
   await look(page, "revisions");
   await act(page, "Roll back", "shop to revision 1");
@@ -173,6 +191,51 @@ test("configuration hides secret values, and metrics are charted", async () => {
     /[1-9].* [KM]iB \/ 64(\.0)? MiB/,
   );
   await look(page, "metrics");
+});
+
+test("no page has a password until it is asked for, which --read-only refuses", async (t) => {
+  const service = {
+    image: "example/busybox:1",
+    init: true,
+    command: ["sh", "-c", "sleep 1d", "--requirepass", "m4rk3d-argument"],
+    environment: { SPRING: '{"spring":{"password":"m4rk3d-json"}}', A: "m4rk3d-variable" },
+    labels: { note: "m4rk3d-label" },
+    healthcheck: { test: "echo refused m4rk3d-variable; false", interval: "1s", retries: 1 },
+    configs: ["app"],
+  };
+  const file = { services: { app: service }, configs: { app: { content: "requirepass m4rk3d-config" } } };
+  writeFileSync("vault.json", JSON.stringify(file));
+  sh("orc compose -p vault -f vault.json up -d");
+  t.after(() => sh("orc compose -p vault down"));
+  sh("orc exec vault-app-1 echo m4rk3d-exec");
+  const viewer = await startUi(["ui", "--no-open", "--read-only"]);
+  t.after(viewer.stop);
+  const tab = await openTab(browser, viewer.url);
+  for (const [path, text] of [
+    ["/containers/vault-app-1?tab=why", "last probe: refused <hidden>"],
+    ["/containers/vault-app-1?tab=configuration", "SPRING=<hidden>"],
+    ["/containers/vault-app-1?tab=events", "exec_start: echo <hidden>"],
+    ["/projects/vault?tab=revisions", "content: <hidden>"],
+  ]) {
+    await tab.goto(viewer.origin + path);
+    await shows(tab, text);
+    assert.doesNotMatch(await tab.content(), /m4rk3d/, path);
+    assert.equal(await tab.getByRole("button", { name: "<hidden>" }).count(), 0);
+  }
+  const health = encodeURIComponent('{"State":{}}');
+  for (const path of ["containers/json", `containers/vault-app-1/json?fields=${health}`, "system/df"]) {
+    assert.doesNotMatch(await (await viewer.api(`docker/${path}`)).text(), /m4rk3d/, path);
+  }
+  assert.equal((await viewer.api("reveal?number=1", { method: "POST" })).status, 403);
+  assert.equal((await viewer.api("reveal?number=1")).status, 403);
+
+  await page.goto(`${ui.origin}/projects/vault?tab=revisions`);
+  await shows(page, "content: <hidden>");
+  assert.doesNotMatch(await page.content(), /m4rk3d/);
+  await reveal(page);
+  await shows(page.locator("mark"), "m4rk3d");
+  assert.equal((await page.content()).match(/m4rk3d/g).length, 1);
+  await look(page, "revealed");
 });
 
 test("markup in names, labels and logs stays text", async () => {

@@ -64,6 +64,9 @@ export const link = (page, name) => page.getByRole("link", { name, exact: true }
 export const region = (page, name) => page.getByRole("region", { name, exact: true });
 export const shows = (scope, text) => scope.getByText(text).first().waitFor();
 
+/** Shows the first hidden value in `scope`. */
+export const reveal = (scope) => scope.getByRole("button", { name: "<hidden>" }).first().click();
+
 /** Clicks an action's button, and confirms it. */
 export async function act(page, verb, subject, replicas) {
   await page.getByRole("button", { name: `${verb} ${subject}`, exact: true }).click();

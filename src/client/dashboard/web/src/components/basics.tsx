@@ -7,6 +7,7 @@ import type { Port } from "../data/model";
 import type { Status } from "../data/status";
 import { store } from "../data/store";
 import { type Loaded, useParameter } from "../hooks";
+import { WithHidden } from "./hidden";
 
 export function Heading(props: {
   title: string;
@@ -173,7 +174,7 @@ export function Table<T>(props: {
 export function Code({ text }: { text: string }): VNode {
   return (
     <pre class="card code" tabIndex={0}>
-      {text}
+      <WithHidden text={text} />
     </pre>
   );
 }

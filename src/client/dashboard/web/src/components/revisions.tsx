@@ -11,6 +11,7 @@ import * as format from "../format";
 import { useLoad, useParameter } from "../hooks";
 import { Action } from "./actions";
 import { Await, Empty } from "./basics";
+import { WithHidden } from "./hidden";
 import { target } from "./tables";
 
 interface Revision {
@@ -95,15 +96,20 @@ function keysAbove(text: string, line: number): string {
 
 function Difference({ before, after }: { before: string; after: string }): VNode {
   const hunks = useMemo(() => structuredPatch("", "", before, after, "", "", { context: 3 }).hunks, [before, after]);
-  if (hunks.length === 0) return <Empty>No visible difference. Only a hidden secret value may have changed.</Empty>;
+  if (hunks.length === 0) return <Empty>No visible difference. A mounted file or a secret may have changed.</Empty>;
   return (
     <pre class="code diff" tabIndex={0}>
       {hunks.map((hunk) => (
         <div>
           <i>{keysAbove(after, hunk.newStart - 1)}</i>
-          {hunk.lines.map((line) =>
-            line[0] === "+" ? <ins>{line}</ins> : line[0] === "-" ? <del>{line}</del> : <span>{line}</span>,
-          )}
+          {hunk.lines.map((line) => {
+            const Line = line[0] === "+" ? "ins" : line[0] === "-" ? "del" : "span";
+            return (
+              <Line>
+                <WithHidden text={line} />
+              </Line>
+            );
+          })}
         </div>
       ))}
     </pre>
@@ -124,7 +130,9 @@ function List({ revisions, subject }: { revisions: Revision[]; subject: string }
             ) : (
               isCurrent && <span class="badge running">Current</span>
             )}
-            <span class="muted">{`${revision.note} · ${format.age(revision.time)} ago`}</span>
+            <span class="muted">
+              <WithHidden text={`${revision.note} · ${format.age(revision.time)} ago`} />
+            </span>
           </div>
           {!isCurrent && !revision.problem && revision.rollback && (
             <Action
@@ -137,7 +145,13 @@ function List({ revisions, subject }: { revisions: Revision[]; subject: string }
         </div>
         <details open={isCurrent}>
           <summary>{before ? `Changes since revision ${before.number}` : "Configuration"}</summary>
-          {before ? <Difference before={before.text} after={revision.text} /> : <pre class="code">{revision.text}</pre>}
+          {before ? (
+            <Difference before={before.text} after={revision.text} />
+          ) : (
+            <pre class="code">
+              <WithHidden text={revision.text} />
+            </pre>
+          )}
         </details>
       </article>
     );

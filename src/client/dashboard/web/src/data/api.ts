@@ -79,6 +79,10 @@ export async function act(action: object): Promise<string> {
   return (await request<{ message: string }>("/api/actions", { method: "POST", body: JSON.stringify(action) })).message;
 }
 
+export function reveal(number: string): Promise<string> {
+  return request<string>(url("reveal", { number }), { method: "POST" });
+}
+
 export function socket(path: string, query: Query): WebSocket {
   return new WebSocket(`ws://${location.host}${url(path, query)}`, ["orc", `token.${token()}`]);
 }
