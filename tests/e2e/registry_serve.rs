@@ -183,6 +183,29 @@ fn read_only_registry_rejects_push() {
 }
 
 #[test]
+fn only_users_of_the_socket_are_served() {
+    let lab = Lab::with_busybox("servedusers");
+    let servers =
+        ["127.0.0.1:0", "[::1]:0"].map(|listen| RegistryServer::start(&lab, &["--listen", listen]));
+    lab.sh(lab.path(), "chgrp 4242 $ORC_RUN_ROOT/orc.sock").ok();
+    for server in &servers {
+        for (credentials, status) in [
+            ("--reuid 0 --clear-groups", "200"),
+            ("--reuid 4000 --regid 4000 --clear-groups", "403"),
+            ("--reuid 4000 --regid 4000 --groups 7,8", "403"),
+            ("--reuid 4000 --regid 4000 --groups 7,4242", "200"),
+            ("--reuid 4000 --regid 4242 --clear-groups", "200"),
+        ] {
+            let script = format!(
+                "setpriv {credentials} curl -qgs -m 20 -o /dev/null -w '%{{http_code}}' http://{}/v2/example/busybox/manifests/1",
+                server.address
+            );
+            assert_eq!(lab.sh(lab.path(), &script).ok(), status, "{script}");
+        }
+    }
+}
+
+#[test]
 fn non_loopback_address_requires_mutual_tls() {
     let lab = Lab::new("servedopen");
     for args in [

@@ -10,6 +10,8 @@ pub struct Socket<'a> {
     /// The TCP state in hexadecimal: `01` is established and `0A` listening.
     pub state: &'a str,
     pub uid: u32,
+    /// 0 once no process has the socket open. `uid` is then meaningless.
+    pub inode: u64,
 }
 
 /// Parses a table, skipping its header and malformed rows.
@@ -21,6 +23,7 @@ pub fn parse(table: &str) -> impl Iterator<Item = Socket<'_>> {
             remote: address(columns.next()?)?,
             state: columns.next()?,
             uid: columns.nth(3)?.parse().ok()?,
+            inode: columns.nth(1)?.parse().ok()?,
         })
     })
 }

@@ -115,6 +115,7 @@ pub(crate) async fn serve(core: &Arc<Core>, spec: &ServeSpec) -> Result<Stream<S
         listen: spec.listen,
         writable: spec.writable,
         tls: spec.tls.clone(),
+        api_socket: core.socket.clone(),
         in_use: Arc::new(move |id: &Digest| {
             let core = weak.upgrade()?;
             container_using_image(&core, id.as_str())

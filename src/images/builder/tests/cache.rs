@@ -104,6 +104,7 @@ async fn registry_cache_round_trips() {
         listen: "127.0.0.1:0".parse().unwrap(),
         writable: true,
         tls: None,
+        api_socket: Default::default(),
         in_use: std::sync::Arc::new(|_| None),
     };
     let mut server = registry_store.serve_registry(options).await.unwrap();

@@ -6,7 +6,7 @@
 //! between requests.
 //!
 //! Pushed indexes and artifacts are stored and served, but not unpacked as images. There are no user
-//! accounts: access is limited to loopback or to clients with a certificate.
+//! accounts: access is limited to clients with a certificate, or to the `local_users` of the daemon.
 
 mod artifacts;
 mod handler;
@@ -15,6 +15,7 @@ pub mod server;
 
 mod error;
 mod lease;
+mod local_users;
 mod names;
 mod page;
 mod push;

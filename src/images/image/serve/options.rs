@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
@@ -27,6 +28,8 @@ pub struct ServeOptions {
     pub writable: bool,
     /// Certificates and keys as PEM text.
     pub tls: Option<ServeTls>,
+    /// Without client certificates, only users with access to this socket are served, besides root and the daemon's own.
+    pub api_socket: PathBuf,
     /// Called before an image is removed.
     pub in_use: InUse,
 }
@@ -42,13 +45,14 @@ impl fmt::Debug for ServeOptions {
 }
 
 impl ServeOptions {
+    pub(crate) fn requires_certificates(&self) -> bool {
+        let tls = self.tls.as_ref();
+        tls.is_some_and(|tls| tls.client_cas.is_some())
+    }
+
     /// Refuses to listen on a non-loopback address without client authentication.
     pub(crate) fn check(&self) -> Result<()> {
-        let authenticates_clients = self
-            .tls
-            .as_ref()
-            .is_some_and(|tls| tls.client_cas.is_some());
-        if self.listen.ip().is_loopback() || authenticates_clients {
+        if self.listen.ip().is_loopback() || self.requires_certificates() {
             return Ok(());
         }
         Err(Error::denied(format!(
@@ -112,6 +116,7 @@ mod tests {
             listen: listen.parse().unwrap(),
             writable: false,
             tls,
+            api_socket: PathBuf::new(),
             in_use: Arc::new(|_| None),
         }
     }

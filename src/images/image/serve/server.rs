@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,14 +18,16 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use orc_base::{Context, Result, server};
 
+use crate::serve::error::RegistryError;
 use crate::serve::handler::Handler;
 use crate::serve::options::{ServeOptions, server_config};
+use crate::serve::{local_users, reply};
 use crate::store::Store;
 
 /// Further connections wait to be accepted.
@@ -74,13 +77,16 @@ impl Server {
             .local_addr()
             .context(|| "get the registry's listen address")?;
         let local_only = tls.is_none();
+        let api_socket = (!options.requires_certificates()).then_some(options.api_socket);
         let handler = Handler::new(store.clone(), options.writable, local_only, options.in_use);
         let handler = Arc::new(handler);
         let (log, log_entries) = mpsc::channel(LOG_CAPACITY);
         let mut tasks = JoinSet::new();
         tasks.spawn(expire(Arc::clone(&handler)));
         let handle = move |(stream, peer)| {
-            connection(stream, peer, tls.clone(), Arc::clone(&handler), log.clone())
+            let (tls, api_socket) = (tls.clone(), api_socket.clone());
+            let (handler, log) = (Arc::clone(&handler), log.clone());
+            connection(stream, peer, tls, api_socket, handler, log)
         };
         let serving = server::serve(
             "registry-server",
@@ -120,12 +126,19 @@ async fn connection(
     stream: TcpStream,
     peer: SocketAddr,
     tls: Option<TlsAcceptor>,
+    api_socket: Option<PathBuf>,
     handler: Arc<Handler>,
     log: mpsc::Sender<RequestLog>,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let timeout_ms = SEND_TIMEOUT.as_millis() as u32;
     rustix::net::sockopt::set_tcp_user_timeout(&stream, timeout_ms)?;
+    let server = stream.local_addr()?;
+    let is_allowed = match api_socket {
+        Some(path) => spawn_blocking(move || local_users::has_access(peer, server, &path)).await?,
+        None => true,
+    };
+    let handler = is_allowed.then_some(handler);
     match tls {
         None => serve(stream, peer, handler, log).await,
         Some(tls) => {
@@ -136,18 +149,25 @@ async fn connection(
     }
 }
 
+/// Without a `handler`, every request is refused.
 async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     peer: SocketAddr,
-    handler: Arc<Handler>,
+    handler: Option<Arc<Handler>>,
     log: mpsc::Sender<RequestLog>,
 ) -> io::Result<()> {
+    let keeps_alive = handler.is_some();
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
-        let (handler, log) = (Arc::clone(&handler), log.clone());
+        let (handler, log) = (handler.clone(), log.clone());
         async move {
             let method = request.method().to_string();
             let path = request.uri().path().to_owned();
-            let reply = handler.handle(request).await;
+            let reply = match handler {
+                Some(handler) => handler.handle(request).await,
+                None => reply::error(&RegistryError::denied(
+                    "this registry serves only users with access to the daemon's socket: for others, start it with `--client-ca`",
+                )),
+            };
             // The log is lossy: drop the entry if the queue is full.
             let _ = log.try_send(RequestLog {
                 peer,
@@ -161,6 +181,7 @@ async fn serve(
     http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
+        .keep_alive(keeps_alive)
         .max_headers(MAX_HEADERS)
         .max_buf_size(MAX_HEADER_BYTES)
         .serve_connection(TokioIo::new(stream), service)

@@ -40,6 +40,7 @@ impl TestRegistry {
             listen: "127.0.0.1:0".parse().unwrap(),
             writable,
             tls: None,
+            api_socket: Default::default(),
             in_use: Arc::new(|_| None),
         };
         let server = Server::start(&test_host.store, options).await.unwrap();
