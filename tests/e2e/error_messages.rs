@@ -278,3 +278,8 @@ fn dry_run_prefixes_progress_on_stderr() {
     assert_eq!((&*quiet.stderr, quiet.code), ("", 0), "{quiet}");
     assert_eq!(lab.orc_line("ps -aq").ok(), "");
 }
+
+#[test]
+fn no_message_has_the_login_of_an_image() {
+    super::project::host("../operations/image_logins");
+}

@@ -19,6 +19,7 @@ pub(crate) mod extension_keys;
 pub(crate) mod extensions;
 pub mod files;
 pub(crate) mod interpolate;
+pub(crate) mod logins;
 pub(crate) mod merge;
 pub(crate) mod normalize;
 pub(crate) mod reader;
@@ -189,6 +190,12 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
     let mut tree = assemble(reader, &file_set, documents)?;
     if reader.decryption.failure.is_some() {
         return Ok(without_services(name, location, reader));
+    }
+    if options.keep_unset && !options.no_interpolate {
+        // A stored file has to open, even that of a release that failed for its login.
+        logins::remove(&mut tree, &mut Default::default())?;
+    } else if !options.no_interpolate {
+        logins::remove(&mut tree, &mut reader.context.diagnostics)?;
     }
     if reader.context.diagnostics.count() > 0 {
         report_undefined_references(options, reader, tree, &name, &variables)?;

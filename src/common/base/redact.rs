@@ -20,6 +20,20 @@ pub fn logins(text: impl Into<String>) -> String {
     shown
 }
 
+/// The login of `LOGIN@HOST/NAME`. In an image reference, `@` may only introduce a digest, which has no slash.
+pub fn image_login(reference: &str) -> Option<&str> {
+    let (start, _) = reference.rsplit_once('/')?;
+    Some(start.rsplit_once('@')?.0)
+}
+
+/// Replaces the login in a text that is known to be an image reference. Unlike [`logins`], it needs no particular form.
+pub fn image(reference: &str) -> String {
+    match image_login(reference) {
+        Some(login) => format!("xxxxx{}", &reference[login.len()..]),
+        None => reference.to_owned(),
+    }
+}
+
 /// The end of `USER:PASSWORD@HOST[:PORT]/`.
 fn registry_after_login(word: &str) -> Option<&str> {
     let (login, registry) = word.rsplit_once('@')?;
@@ -88,6 +102,18 @@ mod tests {
         for login in ["a:b", "a:b@c", "a@b:c"] {
             let text = |login: &str| format!("pull {login}@h/a:1, `{login}@h:1/a@sha256:1f`");
             assert_eq!(logins(text(login)), text("xxxxx"));
+        }
+    }
+
+    #[test]
+    fn hides_any_login_of_an_image() {
+        for login in ["token", "a:b", "a:b/c", "a@b:c", "a/b"] {
+            for rest in ["@h/a", "@h:1/a/b:2@sha256:1f"] {
+                assert_eq!(image(&format!("{login}{rest}")), format!("xxxxx{rest}"));
+            }
+        }
+        for reference in ["app", "app@sha256:1f", "h:1/a/b:2@sha256:1f"] {
+            assert_eq!(image(reference), reference);
         }
     }
 

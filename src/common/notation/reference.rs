@@ -13,7 +13,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use orc_base::{Error, Result};
+use orc_base::{Error, Result, redact};
 
 use crate::digest::Digest;
 
@@ -42,16 +42,8 @@ impl Reference {
     /// Reads and completes a name: without a registry it is Docker Hub's, with neither tag nor digest
     /// its tag is `latest`.
     pub fn parse(text: &str) -> Result<Self> {
+        refuse_login(text)?;
         parse(text).map_err(|why| {
-            // No digest has a slash. `why` may quote a part of the password.
-            if let Some((start, _)) = text.rsplit_once('/')
-                && let Some(at) = start.rfind('@')
-            {
-                let shown = orc_base::error::excerpt(&text[at..]);
-                return Error::invalid(format!(
-                    "invalid image reference `xxxxx{shown}`: it cannot hold a login; use `orc login`"
-                ));
-            }
             let shown = orc_base::error::excerpt(text);
             Error::invalid(format!("invalid image reference `{shown}`: {why}"))
         })
@@ -132,6 +124,18 @@ impl Reference {
         }
         text
     }
+}
+
+/// Fails, without quoting it, if `text` has a login. Whatever first reads the name of an image calls this or
+/// [`Reference::parse`], so that no later message or record can have one.
+pub fn refuse_login(text: &str) -> Result<()> {
+    if redact::image_login(text).is_none() {
+        return Ok(());
+    }
+    let shown = orc_base::error::excerpt(&redact::image(text));
+    Err(Error::invalid(format!(
+        "invalid image reference `{shown}`: it cannot hold a login; use `orc login`"
+    )))
 }
 
 fn parse(text: &str) -> std::result::Result<Reference, String> {

@@ -107,6 +107,11 @@ fn mask_secrets(line: &str) -> String {
             let width = token_width(&value[..byte_offset(value, MAX_WIDTH)]);
             shown.push_str(&"*".repeat(width));
             rest = &value[byte_offset(value, width)..];
+        } else if is_literal && name.ends_with("image") {
+            let word = value.split(char::is_whitespace).next().unwrap_or_default();
+            let login = orc_base::redact::image_login(word).unwrap_or_default();
+            shown.extend(login.chars().map(|_| '*'));
+            rest = &value[login.len()..];
         }
     }
     shown + rest
@@ -233,6 +238,7 @@ fn an_excerpt_hides_literal_secrets() {
         ("PASSWORD: ${PASSWORD:?a}", "PASSWORD: ${PASSWORD:?a}"),
         ("password: {file: a}", "password: {file: a}"),
         ("password_file: a", "password_file: a"),
+        ("{image: a:b/c@h/d, x: y}", "{image: *****@h/d, x: y}"),
         ("password:", "password:"),
     ] {
         assert_eq!(mask_secrets(line), expected);

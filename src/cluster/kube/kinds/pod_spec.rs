@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use orc_base::redact;
 use serde_json::Value;
 
 use crate::field::{Causes, Path};
@@ -17,6 +18,9 @@ use crate::kinds::pod_defaults::{CONTAINER_FIELDS, PROBE_FIELDS};
 use crate::kinds::pod_placement;
 use crate::names;
 use crate::quantity::Quantity;
+
+/// Kubernetes stores such a pod. It can never start, and its status and Events show the login to every viewer.
+const NO_LOGIN: &str = "must not hold a login: use imagePullSecrets";
 
 const HANDLERS: [&str; 4] = ["exec", "httpGet", "tcpSocket", "grpc"];
 
@@ -133,6 +137,8 @@ fn validate_container(
     let image = text(container, "image");
     if image.is_empty() {
         causes.required(&path.child("image"), "");
+    } else if redact::image_login(image).is_some() {
+        causes.invalid(&path.child("image"), redact::image(image), NO_LOGIN);
     } else if image != image.trim() {
         let message = "must not have leading or trailing whitespace";
         causes.invalid(&path.child("image"), image, message);
@@ -592,6 +598,11 @@ fn validate_volumes<'v>(spec: &'v Value, path: &Path, causes: &mut Causes) -> BT
 }
 
 fn validate_volume_source(volume: &Value, path: &Path, causes: &mut Causes) {
+    let image = text(&volume["image"], "reference");
+    if redact::image_login(image).is_some() {
+        let at = path.child("image").child("reference");
+        causes.invalid(&at, redact::image(image), NO_LOGIN);
+    }
     if has(volume, "hostPath") {
         let at = path.child("hostPath").child("path");
         match text(&volume["hostPath"], "path") {
@@ -711,6 +722,19 @@ mod tests {
             "spec.tolerations[0].operator: Invalid value: \"x\": value must be empty when `operator` is 'Exists'",
         ] {
             assert!(text.contains(expected), "{expected}\n--- in\n{text}");
+        }
+    }
+
+    #[test]
+    fn refuses_a_login_in_an_image_without_quoting_it() {
+        for image in ["mark@h/a", "a:mark/mark@h/a "] {
+            let found = errors(json!({
+                "containers": [{ "name": "a", "image": image }],
+                "initContainers": [{ "name": "b", "image": image }],
+                "volumes": [{ "name": "v", "image": { "reference": image } }],
+            }));
+            assert_eq!(found.len(), 3, "{found:?}");
+            assert!(!found.concat().contains("mark"), "{found:?}");
         }
     }
 

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use orc_base::error::excerpt;
-use orc_base::redact::logins;
+use orc_base::redact::{image, logins};
 use orc_base::{Result, Time, url};
 use serde::Deserialize;
 use tokio::net::unix::UCred;
@@ -56,9 +56,22 @@ tokio::task_local! {
 
 /// An image's name may hold a login, which is not recognized once it is encoded.
 pub(crate) fn redacted_path(path: &str) -> String {
-    match url::decode(path) {
-        Ok(plain) if logins(&plain) != plain => logins(plain),
-        _ => path.to_owned(),
+    let plain = url::decode(path).unwrap_or_else(|_| path.to_owned());
+    let routes = ["/images/", "/distribution/"].into_iter();
+    let start = routes.filter_map(|route| Some(plain.find(route)? + route.len()));
+    let (route, name) = plain.split_at(start.min().unwrap_or(plain.len()));
+    // The last segment is an action such as `json`, unless the request is a `DELETE`.
+    let (name, action) = match name.rsplit_once('/') {
+        Some((name, "json" | "history" | "get" | "push" | "tag")) => {
+            (name, &plain[route.len() + name.len()..])
+        }
+        _ => (name, ""),
+    };
+    let shown = logins(format!("{route}{}{action}", image(name)));
+    if shown == plain {
+        path.to_owned()
+    } else {
+        shown
     }
 }
 
@@ -66,7 +79,13 @@ pub(crate) fn uri(path: &str, query: &Query) -> String {
     let mut uri = redacted_path(path);
     for name in LOGGED_PARAMETERS {
         for value in query.all(name) {
-            url::append_parameter(&mut uri, name, &logins(value));
+            let is_image = matches!(name, "fromImage" | "repo" | "t");
+            let shown = if is_image {
+                image(value)
+            } else {
+                logins(value)
+            };
+            url::append_parameter(&mut uri, name, &shown);
         }
     }
     uri

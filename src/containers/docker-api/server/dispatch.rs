@@ -154,7 +154,7 @@ async fn route(
             peer,
             method: route.method,
             pattern: route.pattern,
-            name: orc_base::redact::logins(name.unwrap_or_default()),
+            name: orc_base::redact::image(name.unwrap_or_default()),
             uri: audit::uri(parts.uri.path(), &call.query),
             user_agent: call.header("user-agent").map(str::to_owned),
             received: call.now(),

@@ -12,7 +12,7 @@ use crate::source::session;
 use crate::source::view::View;
 use orc_dockerfile::syntax::ast::Dockerfile;
 use orc_dockerfile::syntax::ignore::{self, Ignore};
-use orc_dockerfile::syntax::parse;
+use orc_dockerfile::syntax::{parse, source};
 
 const DEFAULT_NAME: &str = "Dockerfile";
 
@@ -77,7 +77,7 @@ pub(crate) async fn read(
     let ignore = ignore.context(|| "read the ignore file")?;
     let ignore = ignore.unwrap_or_default();
     session::remove_excluded(shared, &spec.context, &ignore, is_dockerfile_specific).await?;
-    let name = name.to_owned();
+    let (name, text) = (name.to_owned(), source::hide_logins(&text));
     shared.events.report(BuildEvent::Dockerfile { name, text });
     Ok(Input {
         dockerfile,

@@ -216,6 +216,7 @@ impl<'a> Stages<'a> {
         if let Some(context) = self.find_context(name) {
             return Ok(Origin::External(context));
         }
+        orc_notation::reference::refuse_login(name)?;
         if let Err(error) = Reference::parse(name) {
             return Err(match self.hint(name) {
                 Some(hint) => Error::invalid(format!(

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Kind, Result, redact};
 
 /// The most diagnostics that one error lists.
 const MAX_DIAGNOSTICS: usize = 20;
@@ -34,7 +34,7 @@ impl Source {
     pub(crate) fn new(name: &str, text: &str) -> Self {
         Self {
             name: name.into(),
-            lines: text.lines().map(str::to_owned).collect(),
+            lines: hide_logins(text).lines().map(str::to_owned).collect(),
         }
     }
 
@@ -89,6 +89,30 @@ impl Source {
         }
         text
     }
+}
+
+/// A Dockerfile as messages may quote it: without the logins of the images after `FROM` and `from=`, and of the
+/// defaults of the arguments that `FROM` can use. Every character keeps its column.
+pub fn hide_logins(text: &str) -> String {
+    let (mut shown, mut is_in_stage) = (String::with_capacity(text.len()), false);
+    for line in text.split_inclusive('\n') {
+        let keyword = line.split_whitespace().next().unwrap_or_default();
+        let is_from = keyword.eq_ignore_ascii_case("FROM");
+        is_in_stage |= is_from;
+        for word in line.split_inclusive([' ', '\t', ',']) {
+            let reference = match word.split_once("from=") {
+                Some((_, reference)) => reference,
+                None if is_from => word,
+                None if is_in_stage || word.contains("://") => "",
+                None => word.split_once('=').unwrap_or_default().1,
+            };
+            let login = redact::image_login(reference).unwrap_or_default();
+            shown.push_str(&word[..word.len() - reference.len()]);
+            shown.extend(login.chars().map(|_| '*'));
+            shown.push_str(&reference[login.len()..]);
+        }
+    }
+    shown
 }
 
 /// Maps tabs and control characters to one printable column, so that the carets line up and no escape

@@ -425,6 +425,7 @@ impl Catalog {
 
     /// Finds an image by tag, `name@digest`, ID or ID prefix.
     pub(crate) fn find(&self, name: &str) -> Result<ImageMatch> {
+        orc_notation::reference::refuse_login(name)?;
         if let Some(id) = self.by_digest(name) {
             return Ok(ImageMatch::Id(id));
         }
