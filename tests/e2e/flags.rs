@@ -147,3 +147,8 @@ fn image_commands_reject_other_platforms() {
     sh("orc history --platform linux example/busybox:1").ok();
     assert_eq!(sh("orc images -q").ok().lines().count(), 1);
 }
+
+#[test]
+fn content_trust_refuses_tags() {
+    super::project::host("../operations/content_trust");
+}

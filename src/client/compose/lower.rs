@@ -175,7 +175,7 @@ pub(crate) fn base_spec(project: &Project, service: &Service) -> Result<Containe
             .runtime
             .clone()
             .filter(|name| !matches!(name.as_str(), "" | "orc")),
-        // The loader has already warned about invalid modes.
+        // The planner refuses a service with an invalid mode.
         userns: service
             .userns_mode
             .as_deref()

@@ -27,6 +27,8 @@ pub(crate) fn spec(
         .ok_or_else(|| Error::invalid("an image is required"))?;
     let (network_mode, networks) = networks(flags)?;
     reject_unsupported(flags)?;
+    orc_notation::reference::refuse_login(image)?;
+    flags.trust.check(image)?;
     let security = limits::security(&flags.security_opt, environment.read)?;
     let restart = flags
         .restart
@@ -284,7 +286,7 @@ fn reject_unsupported(flags: &CreateFlags) -> Result<()> {
             "`--isolation {mode}` is not supported: other isolation modes only apply to Windows"
         )));
     }
-    flags.trust.check()
+    Ok(())
 }
 
 #[cfg(test)]

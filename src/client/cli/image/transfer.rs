@@ -66,7 +66,7 @@ pub(crate) struct Pull {
 impl Pull {
     /// Prints the pull status and the fully qualified reference.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        self.trust.check()?;
+        self.trust.check(&self.image)?;
         let host = session.host().await?;
         if !self.all_tags {
             return Ok(self
@@ -147,7 +147,7 @@ pub(crate) struct Push {
 impl Push {
     /// Prints the fully qualified reference, as `docker` after the digest.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        self.trust.check()?;
+        self.trust.check_push()?;
         let host = session.host().await?;
         if !self.all_tags {
             return Ok(self

@@ -9,8 +9,10 @@ use orc_docker_api::check_service;
 use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceMode, ServiceSpec, TaskSpec};
 use orc_notation::flags::env::Environment;
+use orc_notation::reference::refuse_login;
 use orc_terminal::out;
 
+use crate::image::trust::TrustFlag;
 use crate::service::flags::ServiceFlags;
 use crate::service::lists::{ListFlags, RemovalFlags, rename_for_update};
 use crate::service::{edit, spec};
@@ -70,19 +72,12 @@ enum Mode {
     GlobalJob,
 }
 
-/// The requests that look the image up would put its password into the daemon's log.
-fn refuse_login(image: &str) -> Result<()> {
-    if image.contains('@') {
-        orc_notation::reference::Reference::parse(image)?;
-    }
-    Ok(())
-}
-
 impl Create {
     /// Prints the service ID.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let mut spec = self.spec(&crate::env_files::environment()?)?;
         refuse_login(&spec.task.container.image)?;
+        TrustFlag::default().check(&spec.task.container.image)?;
         if session.endpoint.client.as_docker {
             check_service(&spec, None)?;
         }
@@ -215,6 +210,9 @@ impl Update {
         } else {
             let old_image = current.spec.task.container.image.clone();
             refuse_login(&spec.task.container.image)?;
+            if spec.task.container.image != old_image {
+                TrustFlag::default().check(&spec.task.container.image)?;
+            }
             if session.endpoint.client.as_docker {
                 check_service(&spec, Some(&current.spec))?;
             }

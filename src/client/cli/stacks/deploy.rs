@@ -107,7 +107,11 @@ impl Deploy {
             flags.progress = Mode::Quiet;
         }
         let mut project = flags.load_with_consent(session, &[], false).await?;
-        orc_deploy::protection::settings::warn_ignored(&project);
+        match orc_deploy::protection::settings::refuse_in_stack(&project) {
+            // Docker deploys a file whatever its extensions say.
+            Err(error) if as_docker => out::warning(&error.to_string()),
+            checked => checked?,
+        }
         // Docker never builds for a stack, so stack files are often deployed without the sources.
         for service in project
             .services

@@ -11,14 +11,22 @@ use orc_registry::oci::platform::Platform;
 
 const MAX_DOCKERFILE_BYTES: u64 = 1 << 20;
 
+/// The images that the result is built from. `None` if the client cannot read or plan the Dockerfile.
+pub fn used(spec: &BuildSpec, architecture: &str) -> Option<Vec<String>> {
+    Some([from_dockerfile(spec, architecture)?, from_contexts(spec)].concat())
+}
+
+fn from_contexts(spec: &BuildSpec) -> Vec<String> {
+    let image = |source: &ContextSource| match source {
+        ContextSource::Image(name) => Some(name.clone()),
+        _ => None,
+    };
+    spec.contexts.values().filter_map(image).collect()
+}
+
 /// The images of named contexts and of cache imports and exports.
 pub(crate) fn from_options(spec: &BuildSpec) -> Vec<String> {
-    let mut names = Vec::new();
-    for source in spec.contexts.values() {
-        if let ContextSource::Image(name) = source {
-            names.push(name.clone());
-        }
-    }
+    let mut names = from_contexts(spec);
     for cache in spec.cache_from.iter().chain(&spec.cache_to) {
         match parse::parse_fields(cache) {
             Ok(fields) if cache.contains('=') => {

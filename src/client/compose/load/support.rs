@@ -211,8 +211,8 @@ fn check_service(
     if let Some((node, _)) =
         text("userns_mode").filter(|(_, mode)| mode.parse::<UserNamespace>().is_err())
     {
-        let text = "ignored: use host, auto or keep-id";
-        report.warn(node, &field_path.key("userns_mode"), text);
+        let text = "not supported: use host, auto or keep-id";
+        report.unsupported(node, &field_path.key("userns_mode"), text);
     }
     if let Some(socket) = node.get("use_api_socket")
         && socket.value == Value::Bool(true)

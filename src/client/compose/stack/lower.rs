@@ -39,6 +39,9 @@ pub fn lower(project: &Project, inputs: LowerInputs<'_>) -> Result<Stack> {
     };
     let mut errors = apply_findings(project, &mut stack);
     errors.extend(underlay_networks(project));
+    if inputs.semantics == Semantics::Compose {
+        errors.extend(isolating_networks(project));
+    }
     let sources = add_sources(project, inputs.contents, &mut stack)?;
     add_networks(project, &mut stack);
     let mut sidecar_specs = Vec::new();
@@ -110,6 +113,19 @@ fn underlay_networks(project: &Project) -> impl Iterator<Item = Error> {
                     "networks.{key}.driver: {driver} is not supported on a cluster: use overlay"
                 ),
             ))
+        })
+    })
+}
+
+/// On a host, `enable_icc: false` keeps the containers of a network apart. An overlay would connect them.
+fn isolating_networks(project: &Project) -> impl Iterator<Item = Error> {
+    project.networks.iter().filter_map(|(key, network)| {
+        let value = network.driver_opts.get("com.docker.network.bridge.enable_icc")?;
+        matches!(&*value.to_ascii_lowercase(), "0" | "f" | "false").then(|| {
+            let text = format!(
+                "networks.{key}.driver_opts: enable_icc=false is not supported on a cluster: give each service a network of its own"
+            );
+            Error::unsupported(position::locate(project, &text))
         })
     })
 }

@@ -346,8 +346,8 @@ fn warn_about_paths(project: &Project, settings: &BackupSettings) {
     }
 }
 
-/// For `stack deploy`.
-pub fn warn_ignored(project: &Project) {
+/// A stack has neither backups nor standby copies, so `stack deploy` refuses a file that asks for them.
+pub fn refuse_in_stack(project: &Project) -> Result<()> {
     let has = |path: &[&str]| !render::value(project, path).is_null();
     if has(&[BACKUP])
         || project
@@ -355,10 +355,11 @@ pub fn warn_ignored(project: &Project) {
             .keys()
             .any(|key| has(&["volumes", key, STANDBY]))
     {
-        out::warning(&format!(
-            "{BACKUP} and {STANDBY} are ignored in a stack: use `orc up --cluster`"
-        ));
+        return Err(Error::unsupported(format!(
+            "{BACKUP} and {STANDBY} are not supported in a stack: use `orc up --cluster`, or remove them"
+        )));
     }
+    Ok(())
 }
 
 /// Gives a restored project the settings of the user's Compose file, so that an old backup does not turn off the
