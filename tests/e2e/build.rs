@@ -710,3 +710,8 @@ fn compose_builds_project_images() {
     let no_build = lab.sh(&directory, "TOKEN=1 orc up -d --no-build");
     assert!(no_build.expect_failure().contains("building is disabled"));
 }
+
+#[test]
+fn key_files_are_left_out_of_contexts() {
+    super::project::host("../operations/key_files");
+}

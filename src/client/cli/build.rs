@@ -6,12 +6,13 @@ pub(crate) mod options;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use orc_base::{Context, Error, Result, units};
+use orc_base::{Context, Error, Result, os, units};
 use orc_commands::build::context::{self, BuildInput};
 use orc_commands::build::secrets::{find_ssh_agent, read_secret};
 use orc_commands::build::{output, progress};
 use orc_commands::exit::{OK, Outcome};
 use orc_commands::input;
+use orc_compose::key_files::KeyFiles;
 use orc_host::container::Resources;
 use orc_host::image::build::{BuildRequest, BuildSpec, ContextSource, DockerfileSource};
 use orc_notation::flags::build::{self as parse, Output};
@@ -46,7 +47,12 @@ impl Build {
             return Err(Error::invalid("cannot push an image without a tag: use `--tag`").into());
         }
         check_platforms(&spec, &outputs)?;
+        if outputs.iter().any(is_push) {
+            self.trust.check_push()?;
+        }
         let host = session.host().await?;
+        self.trust.check_build(&*host, &spec).await?;
+        spec.key_files = KeyFiles::in_directory(&directory, os::env_vars().collect()).find(&spec);
         let tags = spec.tags.clone();
         let check = spec.check;
         let mode = if self.quiet {
@@ -208,6 +214,7 @@ impl Build {
             },
             allow: self.allow.clone(),
             denies_downloads: false,
+            key_files: Vec::new(),
             compression: parse::compression(&self.output)?,
             cache_only: false,
             credentials: BTreeMap::new(),

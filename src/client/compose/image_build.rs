@@ -9,6 +9,7 @@ use orc_host::image::build::{
     BuildSpec, ContextSource, DockerfileSource, MAX_SECRET_BYTES, Secret,
 };
 
+use crate::key_files::KeyFiles;
 use crate::load::files::{self, Files, LocalFiles};
 
 /// A planned image build. Secret files and an external Dockerfile are not read until it runs.
@@ -20,6 +21,8 @@ pub struct ImageBuild {
     pub secret_files: Vec<(String, PathBuf)>,
     /// A Dockerfile outside the build context.
     pub dockerfile: Option<PathBuf>,
+    /// What its contexts must not have.
+    pub key_files: KeyFiles,
 }
 
 impl fmt::Debug for ImageBuild {
@@ -52,6 +55,7 @@ impl ImageBuild {
     /// directory.
     pub(crate) fn resolve(&self) -> Result<BuildSpec> {
         let mut spec = self.spec.clone();
+        spec.key_files = self.key_files.find(&spec);
         for context in std::iter::once(&mut spec.context).chain(spec.contexts.values_mut()) {
             if let ContextSource::Directory { path, identity } = context {
                 *identity = files::device_and_inode(path)?;

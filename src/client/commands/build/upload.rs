@@ -40,6 +40,7 @@ pub fn build(
             leases: Vec::new(),
             exports: Vec::new(),
         };
+        leave_out_keys(&mut request.spec)?;
         // The daemon's age is checked only after a failure, which saves a round trip.
         let mut spec = request.spec.clone();
         match transfer.prepare(&mut spec).await {
@@ -56,6 +57,19 @@ pub fn build(
         }
         Ok(transfer.export_when_built(events))
     })
+}
+
+/// Adds the key files in the main context to the Dockerfile's ignore rules, which apply however the context gets to
+/// the daemon.
+fn leave_out_keys(spec: &mut BuildSpec) -> Result<()> {
+    if let ContextSource::Directory { path, .. } = &spec.context
+        && Ignore::default().add_files(path, &spec.key_files)?
+    {
+        let mut ignore = read_ignore(path, Some(&mut spec.dockerfile))?;
+        ignore.add_files(path, &spec.key_files)?;
+        attach_rules(&mut spec.dockerfile, &ignore);
+    }
+    Ok(())
 }
 
 /// A daemon of release 0.1.0 has no staging directories, and uses all paths in place.
@@ -88,10 +102,11 @@ struct Transfer {
 impl Transfer {
     /// Replaces the client's paths in `spec` with paths that are valid for the daemon.
     async fn prepare(&mut self, spec: &mut BuildSpec) -> Result<()> {
-        self.prepare_context(&mut spec.context, None, Some(&mut spec.dockerfile))
+        self.prepare_context(&mut spec.context, None, Some(&mut spec.dockerfile), &[])
             .await?;
         for (name, context) in &mut spec.contexts {
-            self.prepare_context(context, Some(name), None).await?;
+            self.prepare_context(context, Some(name), None, &spec.key_files)
+                .await?;
         }
         for cache in &mut spec.cache_from {
             if let Some((options, mut path)) = local_cache(cache) {
@@ -114,11 +129,15 @@ impl Transfer {
         context: &mut ContextSource,
         name: Option<&str>,
         mut dockerfile: Option<&mut DockerfileSource>,
+        key_files: &[PathBuf],
     ) -> Result<()> {
         match context {
             ContextSource::Directory { path, .. } => {
-                if needs_upload(&self.client, path).await? {
-                    let ignore = read_ignore(path, dockerfile.as_deref_mut())?;
+                // A request has no rules for a named context, so the daemon must not read one with a key in place.
+                let has_keys = Ignore::default().add_files(path, key_files)?;
+                if has_keys || needs_upload(&self.client, path).await? {
+                    let mut ignore = read_ignore(path, dockerfile.as_deref_mut())?;
+                    ignore.add_files(path, key_files)?;
                     let shared = self.share(path, name, ignore.clone()).await;
                     *context = shared.context(|| sending(path))?;
                     if let (ContextSource::Directory { .. }, Some(dockerfile)) =
@@ -291,7 +310,7 @@ fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Res
     parsed
 }
 
-/// For a context that is sent in advance, and may lack its ignore file.
+/// Makes `rules` the Dockerfile's own, which replace the context's ignore file. A context that is sent in advance may lack that.
 fn attach_rules(dockerfile: &mut DockerfileSource, rules: &Ignore) {
     if let DockerfileSource::Text { ignore, .. } = dockerfile {
         // The space keeps a pattern from becoming a comment.

@@ -11,6 +11,7 @@ use orc_host::image::build::{BuildSpec, ContextSource, DockerfileSource, Secret,
 use orc_notation::git::is_remote_context;
 
 use crate::image_build::{ImageBuild, Overrides};
+use crate::key_files::KeyFiles;
 use crate::load::files::join;
 use crate::lower::convert_ulimits;
 use crate::lower::resources::positive;
@@ -89,6 +90,7 @@ fn lower(
         spec,
         secret_files,
         dockerfile: external_dockerfile,
+        key_files: KeyFiles::of(project),
     })
 }
 

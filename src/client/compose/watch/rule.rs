@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use orc_host::exec::ExecSpec;
 
+use crate::key_files::KeyFiles;
 use crate::model::develop::WatchAction;
 
 /// A change under `path` triggers `action` on the containers of `service`.
@@ -28,6 +29,8 @@ pub struct Rule {
     pub context: Option<BuildContext>,
     /// The Compose files and the Dockerfile. They are synced when they change, but not by the initial sync.
     pub definition_files: Vec<PathBuf>,
+    /// They are neither synced nor watched.
+    pub key_files: KeyFiles,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use orc_base::{Error, Result};
 use orc_host::exec::ExecSpec;
 use orc_notation::git::is_remote_context;
 
+use crate::key_files::KeyFiles;
 use crate::load::files::join;
 use crate::model::Project;
 use crate::model::develop::{WatchAction, WatchExec, WatchRule};
@@ -108,6 +109,7 @@ fn build_rule(project: &Project, service: &Service, spec: &WatchRule) -> Result<
         include: spec.include.clone(),
         context: context(service),
         definition_files: definition_files(project, service),
+        key_files: KeyFiles::of(project),
     })
 }
 

@@ -195,6 +195,7 @@ pub(crate) async fn watch_rules(context: &ProjectContext<'_>, up: &Up) -> Result
                 include: Vec::new(),
                 context: None,
                 definition_files: Vec::new(),
+                key_files: Default::default(),
             }));
         }
     }

@@ -304,6 +304,7 @@ mod tests {
             include: Vec::new(),
             context: None,
             definition_files: Vec::new(),
+            key_files: Default::default(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Decides which files under a watch rule's path are watched.
 //!
 //! A file is excluded if it matches the rule's `ignore`, the build context's ignore file, or the built-in
-//! patterns for Git and editor files. If the rule has `include`, the file must also match that.
+//! patterns for Git and editor files, or if it is one of orc's key files. If the rule has `include`, the file must also match that.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +28,7 @@ const ALWAYS_IGNORED: [&str; 11] = [
 /// The patterns of one rule.
 pub(crate) struct Patterns {
     root: PathBuf,
-    /// The rule's patterns and [`ALWAYS_IGNORED`], relative to `root`.
+    /// The rule's patterns, [`ALWAYS_IGNORED`] and the key files, relative to `root`.
     ignore: Ignore,
     include: Option<Ignore>,
     /// A build context and its ignore file.
@@ -55,9 +55,12 @@ impl Patterns {
                 .map(|ignore| (context.directory.clone(), ignore)),
             None => None,
         };
+        let mut ignore = Ignore::from_patterns(&ignored).context(describe)?;
+        let keys = rule.key_files.find_near([rule.path.as_path()].into_iter());
+        ignore.add_files(&rule.path, &keys).context(describe)?;
         Ok(Self {
             root: rule.path.clone(),
-            ignore: Ignore::from_patterns(&ignored).context(describe)?,
+            ignore,
             include: match rule.include.is_empty() {
                 true => None,
                 false => Some(Ignore::from_patterns(&rule.include).context(describe)?),
@@ -183,6 +186,7 @@ mod tests {
             include: all(include),
             context: None,
             definition_files: Vec::new(),
+            key_files: Default::default(),
         }
     }
 

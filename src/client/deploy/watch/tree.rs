@@ -381,6 +381,7 @@ mod tests {
             include: Vec::new(),
             context: None,
             definition_files: Vec::new(),
+            key_files: Default::default(),
         };
         let patterns = Patterns::for_rule(&rule).unwrap();
         Fixture {

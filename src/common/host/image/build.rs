@@ -24,6 +24,9 @@ pub struct BuildSpec {
     /// Named contexts for `FROM`, `COPY --from` and `RUN --mount=from`.
     pub contexts: BTreeMap<String, ContextSource>,
     pub dockerfile: DockerfileSource,
+    /// Files of the client that no context may have. The client leaves them out, so they are not sent.
+    #[serde(skip)]
+    pub key_files: Vec<PathBuf>,
     /// The stage to build. Defaults to the last one.
     pub target: Option<String>,
     pub tags: Vec<String>,

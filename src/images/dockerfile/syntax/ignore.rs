@@ -4,7 +4,9 @@
 //! matches a path or one of its parents wins, and `!` marks an exception. Paths are relative to the context
 //! and use `/` as the separator.
 
-use orc_base::{Context, Error, Result};
+use std::path::{Path, PathBuf};
+
+use orc_base::{Context, Error, Result, os};
 use orc_notation::glob::Glob;
 
 use crate::syntax::paths;
@@ -57,6 +59,30 @@ impl Ignore {
             ignore.add(pattern)?;
         }
         Ok(ignore)
+    }
+
+    /// Excludes those of `files` that are below the directory `root`, whatever the other patterns say, and returns
+    /// whether there are any. `files` must be free of symbolic links.
+    pub fn add_files(&mut self, root: &Path, files: &[PathBuf]) -> Result<bool> {
+        let root = os::canonicalize(root).unwrap_or_else(|_| root.to_owned());
+        let before = self.patterns.len();
+        for name in files
+            .iter()
+            .filter_map(|file| file.strip_prefix(&root).ok())
+        {
+            let mut pattern = String::new();
+            for c in os::to_slash(name).chars() {
+                match c {
+                    '*' | '?' | '[' | ']' | '\\' | '!' => pattern.extend(['\\', c]),
+                    // A pattern is one line, and is trimmed.
+                    ' ' => pattern.push_str("[ ]"),
+                    c if c.is_whitespace() => pattern.push('?'),
+                    c => pattern.push(c),
+                }
+            }
+            self.add(&pattern)?;
+        }
+        Ok(self.patterns.len() > before)
     }
 
     fn add(&mut self, line: &str) -> Result<()> {
@@ -139,6 +165,20 @@ impl Ignore {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn added_files_are_literal_and_beat_exceptions() {
+        let mut ignore = Ignore::parse("*\n!**\n").unwrap();
+        let names = ["a/b.key", "!c", "#d", " e f ", "g*[h]\\?", "i\nj"];
+        let root = Path::new("/no/such/context");
+        assert!(!ignore.add_files(root, &["/no/such/b.key".into()]).unwrap());
+        let files = names.map(|name| root.join(name));
+        assert!(ignore.add_files(root, &files).unwrap());
+        assert!(names.iter().all(|name| ignore.excludes(name)));
+        for name in ["a", "b.key", "a/b.key2", "c", "e f", "gh"] {
+            assert!(!ignore.excludes(name), "{name}");
+        }
+    }
 
     #[test]
     fn last_matching_pattern_wins() {
