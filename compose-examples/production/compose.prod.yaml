@@ -18,7 +18,6 @@ services:
     x-orc-route:
       host: ${DOMAIN:-shop.example.com}
       redirect_from: www.${DOMAIN:-shop.example.com}
-      https_redirect: true
       response_headers: {Strict-Transport-Security: max-age=31536000}
       compress: true
       rate_limit: {rate: 50, per_client: true}
