@@ -63,7 +63,7 @@ fn routes_are_ordered_by_gateway_api_precedence() {
             },
             route,
             false,
-            false,
+            PlainHttp::Serve,
         );
     }
     let (table, _) = builder.finish(None);
