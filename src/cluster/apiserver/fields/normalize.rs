@@ -3,7 +3,7 @@
 use orc_kube::json::{fields, set_default, text};
 use orc_kube::kinds::{POD, default_pull_policy};
 use orc_kube::{Object, ObjectKind, resources};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::fields::rule::{rules_of, short_name};
 use crate::fields::{content, descend, is_content, visit_content};
@@ -19,6 +19,9 @@ pub(crate) fn normalize(kind: &ObjectKind, object: &mut Object, old: Option<&Obj
     fields.retain(|key, _| !is_content(key));
     if let Value::Object(normal) = normal {
         fields.extend(normal);
+    }
+    if let Some(Value::Object(metadata)) = fields.get_mut("metadata") {
+        metadata.retain(|_, value| *value != json!({}) && *value != json!([]));
     }
 }
 
