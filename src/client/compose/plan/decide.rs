@@ -10,8 +10,9 @@ use orc_base::Result;
 use crate::model::Project;
 use crate::plan::claims::{self, Claim, Claims, Fate};
 use crate::plan::observation::{Activity, Observation, Resource, Workload};
-use crate::plan::writers::{self, Overlap, Usage};
+use crate::plan::writers::{self, Overlap};
 use crate::plan::{Plan, Recreate, Up, graph, orphans, preflight, rolling};
+use crate::state::usage::Usage;
 
 /// What becomes of a workload whose service is deployed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,8 @@ use orc_base::{Error, Time};
 
 use crate::plan::Up;
 use crate::plan::claims::Claims;
-use crate::plan::writers::{Usage, Writes};
+use crate::plan::writers::Writes;
+use crate::state::usage::Usage;
 
 pub(crate) const NETWORK_CHANGED: &str = "network changed";
 pub(crate) const VOLUME_CHANGED: &str = "volume changed";

@@ -28,7 +28,7 @@ pub struct Stack {
     pub sources: Vec<StackSource>,
     pub services: Vec<ServiceSpec>,
     /// Who writes to the data of `services`, if the command has asked.
-    pub usages: Vec<crate::plan::writers::Usage>,
+    pub usages: Vec<crate::state::usage::Usage>,
     /// Deviations from the Compose file, each prefixed with its key path.
     pub warnings: Vec<String>,
     /// Warnings that apply only if the cluster has several nodes.

@@ -9,9 +9,10 @@ use orc_host::swarm::{STACK_IMAGE, ServiceMode, ServiceSpec};
 use serde_json::Value;
 
 use crate::model::Project;
-use crate::plan::writers::{Usage, Writes};
+use crate::plan::writers::Writes;
 use crate::stack::compare::difference;
 use crate::stack::volumes::containers;
+use crate::state::usage::Usage;
 
 /// The writable mounts of all containers of a service of `project`, without their writers.
 pub fn usages(project: &str, spec: &ServiceSpec) -> Vec<Usage> {

@@ -7,4 +7,5 @@ pub mod labels;
 pub mod observe;
 pub mod replicas;
 pub mod task_containers;
+pub mod usage;
 pub mod watcher;

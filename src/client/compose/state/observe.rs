@@ -40,7 +40,7 @@ pub struct Observed {
     /// The project's data, if the command has already read its record.
     pub data: Option<crate::record::data::Inventory>,
     /// Who writes to the data of the project's services, if the command has asked.
-    pub usages: Vec<crate::plan::writers::Usage>,
+    pub usages: Vec<crate::state::usage::Usage>,
     /// When the snapshot was taken.
     pub observed_at: Time,
     image_index: BTreeMap<String, usize>,

@@ -8,11 +8,11 @@ use orc_host::swarm::ServiceSpec;
 use super::stack::{cluster, events, stack};
 use super::support::{fake_host, load_error, observed_state, project, project_up};
 use crate::model::Project;
-use crate::plan::writers::{Usage, Writer};
 use crate::plan::{Goal, Plan, Up, plan};
 use crate::stack::objects::resolve;
 use crate::stack::release;
 use crate::state::deployed::Deployed;
+use crate::state::usage::{Usage, Writer};
 
 const CANARY: &str = "x-orc-route: {host: a.example.com, port: 80, canary: {}}";
 

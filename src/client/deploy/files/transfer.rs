@@ -33,7 +33,7 @@ pub struct Transfer {
     /// The copies that the services mount.
     pub(crate) sent: orc_compose::record::SentFiles,
     /// On a host, who writes to the data that the services mount.
-    pub(crate) usages: Vec<orc_compose::plan::writers::Usage>,
+    pub(crate) usages: Vec<orc_compose::state::usage::Usage>,
     pub(super) cluster: bool,
     pub(super) images: BTreeMap<String, Source>,
     /// The images of directories that running containers may be writing to.
