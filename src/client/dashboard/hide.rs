@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use orc_base::redact;
+use orc_host::container::SCHEDULE_LABEL;
 use serde_json::Value;
 
 use crate::vault::Vault;
@@ -253,7 +254,7 @@ impl Hider<'_> {
         let is_word = |text: &str| !text.contains(['{', ' ']);
         is_tool_key(key)
             || (self.format == Format::Events && is_attribute)
-            || key == "orc.dev/schedule"
+            || key == SCHEDULE_LABEL
             || (key.starts_with("orc.dev/") && value.as_str().is_some_and(is_word))
     }
 

@@ -26,7 +26,7 @@ fn hides_free_text_whatever_its_name_and_syntax() {
             json!({ "Cmd": ["redis-server", "--requirepass", "hunter2", "--a=hunter2", "-phunter2"] }),
             json!({ "Args": ["hunter2"], "Healthcheck": { "Test": ["CMD-SHELL", "redis-cli -a hunter2 ping"] } }),
             json!([{ "Command": "A=hunter2 mysql" }, { "Command": "login hunter2" }]),
-            json!({ "Labels": { "a": "hunter2", "orc.dev/hook": "dump -p hunter2" } }),
+            json!({ "Labels": { "a": "hunter2", "orc.dev/after": "dump -p hunter2" } }),
             json!({ "LogConfig": { "Config": { "a": "hunter2" } }, "Options": { "o": "pass=hunter2" } }),
             json!({ "HttpProxy": "http://ann:hunter2@proxy", "Image": "hunter2@host/app" }),
         ],
@@ -43,7 +43,7 @@ fn hides_free_text_whatever_its_name_and_syntax() {
             json!({ "data": { "a": "- password: hunter2", "b": "<a>hunter2</a>" }, "binaryData": { "c": "hunter2" } }),
             json!({ "env": [{ "name": "A", "value": "hunter2" }, { "value": "hunter2" }], "args": ["hunter2"] }),
             json!({ "httpGet": { "httpHeaders": [{ "name": "A", "value": "Bearer hunter2" }] } }),
-            json!({ "annotations": { "kubectl.kubernetes.io/last-applied-configuration": applied, "orc.dev/a": applied } }),
+            json!({ "annotations": { "kubectl.kubernetes.io/last-applied-configuration": applied, "orc.dev/previous": applied } }),
             json!({ "data": { "spec": { "template": { "env": [{ "value": "hunter2" }] } } } }),
         ],
     );
