@@ -312,10 +312,10 @@ sshd:
 target/sops:
 	$(call conda,go-sops)
 
-guides: needs-guides deps-test sshd app-images target/sops ## Runs the guides for one to three servers and the way from Docker to `git push`, with a real dockerd, sshd, sops and ACME server
+guides: needs-guides deps-test sshd app-images target/seaweedfs target/sops ## Runs the guides for one to three servers and the way from Docker to `git push`, with a real dockerd, sshd, sops and ACME server
 	$(call install,age pip3:python3-pip)
 	tests/compat/reference.sh target/compat/root
-	PATH="$(CURDIR)/target/sops/bin:$$PATH" $(E2E) --include-ignored e2e::manual delivery
+	PATH="$(CURDIR)/target/seaweedfs/bin:$(CURDIR)/target/sops/bin:$$PATH" $(E2E) --include-ignored e2e::manual delivery
 
 upgrade: needs-upgrade deps-test sshd images $(RELEASE_BINARIES) ## Tests upgrades from each earlier release under load; RELEASES=COMMIT selects one
 	for release in $(RELEASES); do \

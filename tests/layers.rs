@@ -291,7 +291,6 @@ const LAYERS: &[(&str, &[&str])] = &[
 
 /// The layers of the client, which is also built for macOS and Windows. They use only each other.
 const CLIENT_LAYERS: &[&str] = &[
-    "alerts",
     "apply",
     "archive",
     "base",
@@ -319,7 +318,11 @@ const CLIENT_LAYERS: &[&str] = &[
 const SYSTEM_MODULES: &[&str] = &["linux", "macos", "unix", "windows"];
 
 /// The parts of the client's layers that only the daemon compiles.
-const DAEMON_ONLY: &[&str] = &["common/base/bridge_net.rs", "containers/docker-api/server"];
+const DAEMON_ONLY: &[&str] = &[
+    "common/base/bridge_net.rs",
+    "common/base/stall.rs",
+    "containers/docker-api/server",
+];
 
 /// Crates that any layer's `testing.rs` or `tests.rs` may use: only tests compile those files.
 const TEST_ONLY_DEPENDENCIES: &[&str] = &["hostile", "apiserver", "store"];

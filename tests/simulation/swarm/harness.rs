@@ -67,7 +67,7 @@ impl TestCluster {
             driver: None,
             nodes: (1..=nodes).map(|number| format!("n{number}")).collect(),
         };
-        for name in ["default", NODE_LEASE_NAMESPACE] {
+        for name in ["default", "kube-system", NODE_LEASE_NAMESPACE] {
             let object = Object::new("v1", "Namespace", "", name);
             cluster.create(&Scope::all(&NAMESPACE), object).await;
         }

@@ -57,7 +57,8 @@ fn protection_applies_on_https_if_a_broader_route_reaches_the_service() {
         assert_eq!(auth.realm, "Restricted");
         assert_eq!(auth.users["ann"], HASH);
     }
-    let compiled = fixture.compile(&[("shop/other", public()), ("shop/web", admin())]);
+    let listed = json!({ "path": "/admin", "allow_from": ["192.0.2.0/24"] });
+    let compiled = fixture.compile(&[("shop/other", public()), ("shop/web", listed)]);
     assert_eq!(compiled.route(&ListenerKind::Https, "/admin"), None);
 }
 
