@@ -190,18 +190,7 @@ impl Storage for DiskStorage {
         let guard = RemoveOnDrop(path.clone());
         let tar = StreamReader::new(tar.map_err(std::io::Error::other));
         files::receive(Root::open(&path)?, ExtractOptions::default(), tar).await?;
-        Ok(lease(
-            StagingDirectory {
-                name,
-                path,
-                versions: Vec::new(),
-            },
-            guard,
-        ))
-    }
-
-    async fn open_mirror(&self, key: &str) -> Result<Stream<StagingDirectory>> {
-        self.mirrors.open(self.engine.image_store(), key).await
+        Ok(lease(StagingDirectory { name, path }, guard))
     }
 
     async fn open_build_session(&self) -> Result<Stream<SessionEvent>> {

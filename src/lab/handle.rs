@@ -213,6 +213,7 @@ pub(crate) async fn client(
     loop {
         let error = match Client::connect(&socket).await {
             Ok(client) => return Ok(Arc::new(client)),
+            Err(error) if error.kind() == orc_base::Kind::Unsupported => return Err(error),
             Err(error) => error,
         };
         if shim.exit_status().is_some() {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use orc_base::{Error, Name, Result};
-use orc_docker_api::storage::{MirrorUpdate, StagingDirectory, Storage};
+use orc_docker_api::storage::{MirrorUpdate, SessionEvent, StagingDirectory, Storage};
 use orc_host::Host;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::ServiceSpec;
@@ -72,7 +72,7 @@ impl Storage for Disk {
     async fn upload(&self, _: Stream<Bytes>) -> Result<Stream<StagingDirectory>> {
         unused()
     }
-    async fn open_mirror(&self, _: &str) -> Result<Stream<StagingDirectory>> {
+    async fn open_build_session(&self) -> Result<Stream<SessionEvent>> {
         unused()
     }
     async fn update_mirror(&self, _: &Name, _: MirrorUpdate, _: Stream<Bytes>) -> Result<()> {

@@ -60,9 +60,6 @@ impl Connection for Daemon {
     async fn storage(&self) -> Result<Arc<dyn Storage>> {
         Ok(self.disk.clone())
     }
-    async fn backups(&self) -> Result<Arc<dyn orc_host::backup::Backups>> {
-        Err(Error::unsupported("no backups"))
-    }
     async fn credentials(&self, _: &str) -> Option<Credentials> {
         None
     }

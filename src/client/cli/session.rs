@@ -122,6 +122,10 @@ impl Connection for Session {
         Session::storage(self).await
     }
 
+    fn has_operations(&self) -> bool {
+        true
+    }
+
     async fn backups(&self) -> Result<Arc<dyn Backups>> {
         Ok(self.client().await?.backups())
     }

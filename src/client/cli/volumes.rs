@@ -124,8 +124,8 @@ impl List {
                 .map(|copy| (copy, None)),
         );
         let standbys = match cluster.standbys().await {
-            // An older daemon, or a user with a kubeconfig.
-            Err(error) if matches!(error.kind(), Kind::Unsupported | Kind::Denied) => Vec::new(),
+            // A user with a kubeconfig.
+            Err(error) if error.kind() == Kind::Denied => Vec::new(),
             standbys => standbys?,
         };
         for standby in standbys

@@ -160,9 +160,8 @@ pub async fn stranded_volume_warnings(
     node: &str,
     is_removed: bool,
 ) -> Vec<String> {
-    let copies = match async { membership.volume_copies().await }.await {
+    let copies = match membership.volume_copies().await {
         Ok(copies) => copies,
-        Err(error) if error.kind() == Kind::Unsupported => Vec::new(),
         Err(error) => return vec![format!("cannot list the volumes of node {node}: {error}")],
     };
     let stranded = copies.iter().filter(|copy| {

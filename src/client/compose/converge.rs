@@ -449,7 +449,6 @@ impl<'a> Step<'a> {
                 let spec = late_labels::complete(host, spec, self.context.shared).await;
                 let created = host.create_container(Some(name), &spec).await;
                 let created = created.map_err(with_context("create", name))?;
-                check_schedule(host, name, &spec).await?;
                 for warning in created.warnings {
                     self.emit("Warning", Phase::Warning(warning));
                 }
@@ -640,20 +639,6 @@ async fn with_image_label<'s>(host: &dyn Host, spec: &'s ContainerSpec) -> Cow<'
         spec.labels.insert(labels::IMAGE.into(), image.id);
     }
     Cow::Owned(spec)
-}
-
-/// Removes a scheduled container from a daemon that does not support schedules, which would run it once
-/// immediately and never again.
-async fn check_schedule(host: &dyn Host, name: &str, spec: &ContainerSpec) -> Result<()> {
-    if !spec.labels.contains_key(SCHEDULE_LABEL)
-        || host.inspect_container(name).await?.details.is_scheduled
-    {
-        return Ok(());
-    }
-    undo::remove(host, name).await;
-    Err(Error::unsupported(format!(
-        "{name}: x-orc-schedule needs a daemon of orc 0.3.0 or later"
-    )))
 }
 
 /// Adds `VERB NAME` as error context, unless the error already mentions the name.

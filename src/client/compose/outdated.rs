@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::image::Credentials;
-use orc_host::image::registry::{KnownImage, TagComparison};
+use orc_host::image::registry::KnownImage;
 use orc_notation::reference::{Reference, registry_host, split};
 use serde::Serialize;
 
@@ -143,7 +143,7 @@ async fn look_up(
             ));
         }
         for known in &image.versions {
-            let found = compare(host, name, known, login).await?;
+            let found = host.compare_tag(name, known, login.cloned()).await?;
             (row.latest_digest, row.moved) = (found.digest, found.moved);
             if row.moved {
                 row.digest = known.digests.first().cloned().unwrap_or_default();
@@ -159,23 +159,4 @@ async fn look_up(
     } else {
         Status::Current
     })
-}
-
-async fn compare(
-    host: &dyn Host,
-    name: &str,
-    known: &KnownImage,
-    login: Option<&Credentials>,
-) -> Result<TagComparison> {
-    match host.compare_tag(name, known, login.cloned()).await {
-        // A daemon before 0.4.0 reports only the digest.
-        Err(error) if error.kind() == Kind::Unsupported && !known.digests.is_empty() => {
-            let digest = host.resolve_image(name, login.cloned()).await?.digest;
-            Ok(TagComparison {
-                moved: !known.digests.contains(&digest),
-                digest,
-            })
-        }
-        result => result,
-    }
 }

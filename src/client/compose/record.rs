@@ -51,7 +51,6 @@ pub struct Record {
     /// The name that the node which wrote the record had in its cluster.
     pub node: String,
     /// Oldest first.
-    #[serde(skip_serializing)]
     pub revisions: Vec<Revision>,
     pub data: data::Inventory,
     /// The services that had run to their end when they were last seen.

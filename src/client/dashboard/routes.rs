@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use hyper::header::LOCATION;
 use hyper::{Method, Request, StatusCode};
 use orc_base::clock::{Clock as _, SystemClock};
-use orc_base::{Error, Kind, Result, url};
+use orc_base::{Error, Result, url};
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_host::Containers as _;
 use serde_json::json;
@@ -96,10 +96,7 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
             Ok(reply::json(&rows.await?))
         }
         ("GET", "/api/source") => {
-            let all = match backend.daemon.sources().list().await {
-                Err(error) if error.kind() == Kind::Unsupported => Vec::new(),
-                all => all?,
-            };
+            let all = backend.daemon.sources().list().await?;
             let source = all
                 .iter()
                 .find(|source| source.project == parameter("project"));

@@ -26,12 +26,17 @@ pub trait Connection {
     /// The project locks and revision histories that the daemon keeps.
     async fn storage(&self) -> Result<Arc<dyn Storage>>;
 
+    /// Whether it offers [`Self::backups`], [`Self::sources`] and [`Self::snapshots`].
+    fn has_operations(&self) -> bool {
+        false
+    }
+
     async fn backups(&self) -> Result<Arc<dyn Backups>> {
         Err(orc_base::Error::denied("backups need the daemon's socket"))
     }
 
     async fn sources(&self) -> Result<Arc<dyn Sources>> {
-        Err(orc_base::Error::unsupported(
+        Err(orc_base::Error::denied(
             "Git sources need the daemon's socket",
         ))
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Result};
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::{labels, task_containers};
@@ -113,7 +113,7 @@ pub fn belongs_to(
             .is_some_and(is_number)
 }
 
-/// The routes of each of `services` that has any. Empty if the daemon does not support routes.
+/// The routes of each of `services` that has any.
 pub async fn project_routes(
     host: &dyn Host,
     project: &str,
@@ -123,10 +123,7 @@ pub async fn project_routes(
     let Some(ingress) = host.ingress().filter(|_| !services.is_empty()) else {
         return Ok(found);
     };
-    let report = match ingress.routes(true).await {
-        Err(error) if error.kind() == Kind::Unsupported => return Ok(found),
-        report => report?,
-    };
+    let report = ingress.routes(true).await?;
     let stack = [(STACK.to_owned(), project.to_owned())].into();
     for service in services {
         let on_host = format!("{project}/{service}");

@@ -291,10 +291,6 @@ mod tests {
         create_if_missing(&old, Object::new("v1", "Namespace", "", "default"))
             .await
             .unwrap();
-        assert!(
-            may_list(&old, "pods", "default").await,
-            "access must work before an upgraded leader has run"
-        );
         ensure_defaults(&old, &settings, 6443).await.unwrap();
         assert!(may_list(&old, "pods", "default").await);
         for (resource, namespace) in [

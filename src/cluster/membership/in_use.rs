@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use orc_base::{Context as _, Error, Kind, Result};
+use orc_base::{Context as _, Error, Result};
 use orc_host::storage::in_use::References;
 
 use crate::{Member, MemberState, record_file};
@@ -50,9 +50,6 @@ impl Member {
         while let Some(response) = requests.next().await {
             failure = match response {
                 Ok(json) => return Ok(serde_json::from_slice(&json)?),
-                Err(error) if error.kind() == Kind::Unsupported => {
-                    Error::unsupported("the managers run an older orc: upgrade them first")
-                }
                 Err(error) => error,
             };
         }

@@ -17,8 +17,6 @@ use orc_apiserver::server::state::ServerDeps;
 use orc_apiserver::server::{audit, listen};
 use orc_apiserver::{LocalObjects, Settings};
 use orc_base::{Clock, Context, Error, Kind, Result};
-use orc_docker_api::Client;
-use orc_host::telemetry::Telemetry as _;
 use orc_kube::adapter::Adapter;
 use orc_kube::pki::tls::ClientAuth::{Optional, Required};
 use orc_kube::pki::trust::allow_all_peers;
@@ -27,7 +25,6 @@ use orc_mesos::scheduler::Mesos;
 use orc_store::{ClusterId, KeySource, Options, RaftStore, Store, Timing};
 use rustix::fs::FallocateFlags;
 
-use crate::adapters::RemoteDaemon;
 use crate::metrics;
 use crate::record::Identity;
 use crate::withdrawal::ProxyEndpoints;
@@ -165,15 +162,7 @@ impl Manager {
             metrics: metrics::exporter(Some(self.store.clone())),
             kubelets: Box::new(move |node, path| {
                 let (node_client, node) = (metrics_client.clone(), node.to_owned());
-                Box::pin(async move {
-                    // A node of release 0.2.0 serves these only on its daemon socket.
-                    if path == "metrics/cadvisor" {
-                        return Client::with_dialer(RemoteDaemon { node_client, node })
-                            .container_metrics()
-                            .await;
-                    }
-                    node_client.kubelet(&node, path).await
-                })
+                Box::pin(async move { node_client.kubelet(&node, path).await })
             }),
             max_watches: MAX_WATCHES,
         });

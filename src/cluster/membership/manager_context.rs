@@ -1,7 +1,6 @@
 //! A manager together with its client for other nodes, and the leader's periodic calls to them.
 //!
-//! The leader announces the managers' addresses to disconnected workers, and reports the volumes of nodes
-//! that run the previous release.
+//! The leader announces the managers' addresses to disconnected workers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,15 +8,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use orc_apiserver::node_rpc::NodeClient;
 use orc_apiserver::{announce, join};
-use orc_base::{Error, Result};
+use orc_base::Result;
 use orc_docker_api::Client;
-use orc_host::Volumes as _;
 use orc_kube::kinds::NODE;
 use orc_kube::node_keys;
 use orc_kube::pki::identity::{NodeIdentity, Role};
-use orc_kube::{ListOptions, Object, Objects, Patch, Scope, Target, WriteOptions};
-use orc_reconcile::volume::inventory::{self, Inventory};
-use serde_json::json;
+use orc_kube::{ListOptions, Object, Objects, Scope};
 
 use crate::adapters::{RemoteDaemon, address};
 use crate::manager::Manager;
@@ -49,15 +45,10 @@ impl ManagerContext {
             .objects
             .list(&Scope::all(&NODE), &ListOptions::default())
             .await?;
-        let reachable = nodes.items.iter().filter(|node| address(node).is_some());
-        let requests = reachable.map(async |node| {
-            let request = async {
-                if is_ready(node) && !has_moved {
-                    self.report_volumes(node).await
-                } else {
-                    self.announce(node).await
-                }
-            };
+        let unaware = nodes.items.iter();
+        let unaware = unaware.filter(|node| has_moved || !is_ready(node));
+        let requests = unaware.map(async |node| {
+            let request = self.announce(node);
             if let Ok(Err(error)) = tokio::time::timeout(POLL_INTERVAL, request).await {
                 tracing::debug!(node = node.name(), %error, "cannot reach a node");
             }
@@ -80,31 +71,5 @@ impl ManagerContext {
         let worker =
             NodeIdentity::new(self.identity.record().cluster(), node.name(), Role::Worker)?;
         announce::send(self.identity.announce_tls()?, &worker, address, &managers).await
-    }
-
-    async fn report_volumes(&self, node: &Object) -> Result<()> {
-        if inventory::ANNOTATION
-            .get(node)?
-            .is_some_and(|inventory| !inventory.polled)
-        {
-            return Ok(());
-        }
-        let daemon = Client::with_dialer(RemoteDaemon {
-            node_client: self.node_client.clone(),
-            node: node.name().to_owned(),
-        });
-        let mut found = Inventory::from_volumes(&daemon.list_volumes().await?);
-        found.polled = true;
-        // The version keeps this from overwriting the report of a node that was just upgraded.
-        let patch = Patch::Merge(json!({ "metadata": {
-            "resourceVersion": node.resource_version(),
-            "annotations": { inventory::ANNOTATION: inventory::ANNOTATION.encode(&found) },
-        } }));
-        let (target, options) = (
-            Target::for_object(&NODE, node),
-            WriteOptions::by("orc-members"),
-        );
-        let written = self.manager.objects.patch(&target, &patch, &options).await;
-        written.map(drop).map_err(Error::from)
     }
 }

@@ -111,7 +111,7 @@ impl Renewer {
             }
             Err(error) if error.kind() == Kind::Denied => {
                 let error = Error::denied(format!(
-                    "{error}; its containers keep running. Upgrade the managers if they run an older orc. If they were restored from a backup, restore a newer one, or run `orc swarm leave --force` here, `orc node rm {}` on a manager if it is listed, and `orc swarm join`",
+                    "{error}; its containers keep running. If the managers were restored from a backup, restore a newer one, or run `orc swarm leave --force` here, `orc node rm {}` on a manager if it is listed, and `orc swarm join`",
                     identity.record().node
                 ));
                 self.record_failure(error, MAX_RETRY_DELAY);
@@ -173,7 +173,7 @@ fn is_fresh(certificate: &Peer, now: Time, jitter: u16) -> bool {
     (start..renewal::renewal_time(start, end, jitter)).contains(&now)
 }
 
-/// Asks the managers in turn, because one may run an older release or have a wrong clock.
+/// Asks the managers in turn, because one may have a wrong clock.
 pub(crate) async fn renew(identity: &Identity, client: &ManagerClient) -> Result<Outcome> {
     let record = identity.record();
     let (mut issued, mut skewed, mut errors) = (None, None, Vec::new());

@@ -1,22 +1,13 @@
 //! Changes to the settings of a running cluster.
 
-use std::time::Duration;
-
 use orc_apiserver::membership::ClusterRecord;
 use orc_base::{Error, Result};
 use orc_host::swarm::ClusterSettings;
-use orc_kube::kinds::NODE;
-use orc_kube::node_keys::WIREGUARD_KEY;
-use orc_kube::{ListOptions, Objects, Scope};
 use orc_store::SecretKey;
 
 use crate::manager::Manager;
 use crate::record::Identity;
 use crate::{autolock, vip};
-
-/// A node that has just joined publishes its WireGuard key a moment later.
-const KEY_POLLS: usize = 25;
-const KEY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn update(
     manager: &Manager,
@@ -34,12 +25,6 @@ pub(crate) async fn update(
                 "virtual IP {address} is the address of node {name}: choose an unused address"
             )));
         }
-    }
-    if new_vip.is_some()
-        || settings.encrypted == Some(true) && !cluster.networks.encrypted
-        || settings.autolock == Some(true) && cluster.unlock_key.is_none()
-    {
-        check_upgraded(manager).await?;
     }
     manager
         .members
@@ -82,33 +67,10 @@ pub(crate) async fn rotate_unlock_key(manager: &Manager, identity: &Identity) ->
     autolock::apply(manager, identity).await
 }
 
-/// Nodes of release 0.1.0 know none of these settings, and publish no WireGuard key.
-async fn check_upgraded(manager: &Manager) -> Result<()> {
-    let mut polls = 0..KEY_POLLS;
-    loop {
-        let (scope, options) = (Scope::all(&NODE), ListOptions::default());
-        let nodes = manager.objects.list(&scope, &options).await?.items;
-        let mut members = manager.members.nodes().await?;
-        members.retain(|(name, _)| {
-            let node = nodes.iter().find(|node| node.name() == name);
-            node.is_none_or(|node| node.annotation(WIREGUARD_KEY).is_none())
-        });
-        if members.is_empty() {
-            return Ok(());
-        }
-        if polls.next().is_none() {
-            let names = Vec::from_iter(members.into_iter().map(|(name, _)| name));
-            return Err(Error::conflict(format!(
-                "these nodes run an older version of orc that lacks this setting: {}: upgrade or remove them first",
-                names.join(", ")
-            )));
-        }
-        tokio::time::sleep(KEY_POLL_INTERVAL).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use orc_apiserver::membership::Networks;
 
     use super::*;

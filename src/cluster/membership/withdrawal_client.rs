@@ -7,7 +7,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use orc_apiserver::node_rpc::NodeClient;
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Result};
 use orc_kube::withdrawal::Withdrawal;
 use tokio::sync::Mutex;
 
@@ -50,7 +50,7 @@ impl WithdrawalClient {
     }
 }
 
-/// Starts each request when the one before has failed or is slow. If all fail, `Unsupported` takes precedence.
+/// Starts each request when the one before has failed or is slow.
 pub(crate) async fn first_success(
     mut requests: Vec<BoxFuture<'_, Result<String>>>,
 ) -> Result<String> {
@@ -62,7 +62,7 @@ pub(crate) async fn first_success(
         }
         match tokio::time::timeout(HEDGE_DELAY, running.next()).await {
             Ok(Some(Ok(manager))) => return Ok(manager),
-            Ok(Some(Err(error))) if failure.kind() != Kind::Unsupported => failure = error,
+            Ok(Some(Err(error))) => failure = error,
             Ok(None) => return Err(failure),
             _ => {}
         }

@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orc_base::{Context as _, Error, Result, Time};
+use orc_base::release::{self, Release};
+use orc_base::{Context as _, Error, Kind, Result, Time};
 use orc_host::swarm::ServiceSpec;
-use orc_kube::kinds::SECRET;
+use orc_kube::kinds::{NODE, SECRET};
 use orc_kube::{DeleteOptions, Object, Objects, Patch, Reason, Target, WriteOptions};
 use orc_reconcile::commit::FIELD_MANAGER;
 use orc_swarm::identity::Identity;
 use orc_swarm::keys::PREVIOUS;
 use orc_swarm::registry;
+use serde_json::Value;
 
 use crate::read::{self, ignore_reasons};
 use crate::tenant::Tenant;
@@ -47,6 +49,7 @@ impl<'a> Logins<'a> {
         if let Some(tenant) = self.tenant {
             (tenant.authorize)("create", in_namespace.clone()).await?;
         }
+        check_nodes(self.cluster).await?;
         let secret = registry::pull_secret(identity, &spec.task.container.image, credentials)?;
         write(self.cluster, secret).await?;
         // `reconcile` would replace the new login with this one.
@@ -82,8 +85,16 @@ impl<'a> Logins<'a> {
 /// Moves the logins that an earlier release or a restore has put into a service's namespace, and deletes those that
 /// no service uses.
 pub async fn reconcile(objects: &dyn Objects, now: Time) -> Result<()> {
+    let all = registry::list(objects).await?;
+    if all.is_empty() {
+        return Ok(());
+    }
+    match check_nodes(objects).await {
+        Err(error) if error.kind() == Kind::Unsupported => return Ok(()),
+        checked => checked?,
+    }
     let mut by_namespace = BTreeMap::<String, Vec<Object>>::new();
-    for secret in registry::list(objects).await? {
+    for secret in all {
         let namespace = registry::used_as(&secret).0.to_owned();
         by_namespace.entry(namespace).or_default().push(secret);
     }
@@ -132,6 +143,17 @@ async fn reconcile_namespace(
         Logins::new(objects, None).delete(obsolete).await?;
     }
     Ok(())
+}
+
+/// Fails with `Unsupported` while a ready node would look for a login only in its pod's namespace.
+async fn check_nodes(objects: &dyn Objects) -> Result<()> {
+    let is_ready =
+        |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
+    let mut nodes = read::list(objects, &NODE).await?;
+    nodes.retain(|node| node.list(&["status", "conditions"]).iter().any(is_ready));
+    let version = ["status", "nodeInfo", "containerRuntimeVersion"];
+    let versions = nodes.iter().map(|node| (node.name(), node.text(&version)));
+    release::require("storing a registry login", Release(0, 5), versions)
 }
 
 /// Whether the workload names a pull Secret, now or after a rollback.

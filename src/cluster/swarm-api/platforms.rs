@@ -1,6 +1,6 @@
 //! Prevents an update from replacing tasks only because the platforms of their image became known.
 //!
-//! Earlier releases recorded no platforms, and their clients drop them from a spec. The node affinity is
+//! Earlier releases recorded no platforms. The node affinity is
 //! added by the next update that replaces the tasks anyway.
 
 use serde_json::Value;

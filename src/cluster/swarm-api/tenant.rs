@@ -87,6 +87,8 @@ impl Tenant {
 
 /// Each is compared with all stored ones.
 const MAX_REVISIONS: usize = 1000;
+/// Release 0.4.0 stores some revisions in the second.
+const LISTS: [&str; 2] = ["revisions", "attempts"];
 
 /// Makes `user` the author of each revision that is not already stored. The inventory and the group member stay as
 /// they are, because they decide which paths and files an administrator's next command deploys.
@@ -95,7 +97,7 @@ fn set_author(history: &Value, stored: &Value, user: &str) -> Result<Value> {
         return Ok(Value::Null);
     }
     let mut record = stored.as_object().cloned().unwrap_or_default();
-    for key in ["revisions", "attempts"] {
+    for key in LISTS {
         if history.is_null() || key == "attempts" && history[key].is_null() {
             record.remove(key);
             continue;
@@ -110,10 +112,8 @@ fn set_author(history: &Value, stored: &Value, user: &str) -> Result<Value> {
             ))
         })?;
         for revision in &mut revisions {
-            if !stored[key]
-                .as_array()
-                .is_some_and(|all| all.contains(revision))
-            {
+            let mut known = LISTS.iter().filter_map(|key| stored[key].as_array());
+            if !known.any(|all| all.contains(revision)) {
                 revision["author"] = user.into();
             }
         }

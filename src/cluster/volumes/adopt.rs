@@ -79,15 +79,7 @@ async fn adopt_one(
             Err(error) if error.kind() == Kind::NotFound => {}
             Err(error) => errors.push(error.within(format!("node {node}"))),
             Ok(_) => {
-                daemon
-                    .retain_volume(volume, labels)
-                    .await
-                    .map_err(|error| match error.kind() {
-                        Kind::Unsupported => Error::conflict(format!(
-                            "node {node} runs an older orc: upgrade it first"
-                        )),
-                        _ => error,
-                    })?;
+                daemon.retain_volume(volume, labels).await?;
                 let bind = |cache: &Cache, _| {
                     let put = cache.nodes.get("", node).map(|node| {
                         record::put(cache, volume, &project(labels), node, VolumeState::Bound)

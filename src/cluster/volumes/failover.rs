@@ -240,9 +240,6 @@ pub(super) async fn execute(cluster: &ClusterClient, volumes: &[String], to: &st
         };
         let error = error.within(format!("node {to}"));
         match (&action, error.kind()) {
-            (StandbyAction::Verify { .. }, Kind::Invalid) => {
-                tracing::warn!(%error, "an older orc cannot verify its copy of volume {volume}");
-            }
             (StandbyAction::Verify { .. }, Kind::Conflict) | (_, Kind::NotFound) => {
                 // What is left of the copy may be all that there is.
                 let cancel = |record: &mut StandbyRecord| {

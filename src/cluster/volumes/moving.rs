@@ -26,7 +26,6 @@ use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::Action;
 use orc_reconcile::pods;
 use orc_reconcile::predicates::matches_node_affinity;
-use orc_reconcile::volume::inventory::{is_outdated, predates_0_3};
 use orc_reconcile::volume::mounts::{self, Sharing, service_name};
 use orc_reconcile::volume::record::{
     self, MoveLease, MovePhase, NodeStatus, PROJECT, VolumeRecord,
@@ -171,16 +170,6 @@ fn begin(
         .find(|node| node.name() == to || id::from_uid(node.name()) == to);
     let target = target.ok_or_else(|| Error::not_found(format!("node {to} not found")))?;
     let (to, from) = (target.name(), source(cache, volume)?);
-    if let Some(node) = cache.nodes.all().find(|node| {
-        let is_manager = node.labels().contains_key(orc_kube::node_keys::MANAGER);
-        (is_manager || [from.node, to].contains(&node.name()))
-            && (is_outdated(node) || from.is_provisioned && predates_0_3(node))
-    }) {
-        return Err(Error::unsupported(format!(
-            "node {} runs an older orc: upgrade it first",
-            node.name()
-        )));
-    }
     let (volumes, users) = co_mounted_volumes(cache, volume, from.node)?;
     if from.node != to {
         users
@@ -522,7 +511,7 @@ impl Mover<'_> {
         Transfer::open(self.cluster, &*source, &*target, name).await
     }
 
-    /// Sends the changed blocks of a snapshot. Returns false if that failed, as on a full disk or an older node.
+    /// Sends the changed blocks of a snapshot. Returns false if that failed, as on a full disk.
     /// The slower passes that send whole files then do the work.
     async fn copy_snapshot(&self, transfers: &[Transfer], is_first: bool) -> bool {
         let (source, target) = (

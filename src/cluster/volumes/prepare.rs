@@ -8,12 +8,10 @@ use orc_base::{Error, Result};
 use orc_host::container::{Mount, Resources};
 use orc_host::swarm::volumes::{PrepareRequest, PrepareResponse, VolumeState};
 use orc_host::swarm::{ServiceMode, ServiceSpec};
-use orc_kube::node_keys::MANAGER;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::Action;
 use orc_reconcile::predicates::matches_node_affinity;
-use orc_reconcile::volume::inventory::{is_outdated, predates_0_3};
 use orc_reconcile::volume::mounts::{self, Sharing, VolumeUse};
 use orc_reconcile::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
 use orc_reconcile::volume::service_claims;
@@ -40,17 +38,9 @@ pub(crate) fn plan(
 ) -> Result<(Vec<Action>, PrepareResponse)> {
     let services = request.services.iter().map(|spec| service(cache, spec));
     let services: Vec<Service<'_>> = services.collect::<Result<_>>()?;
-    let managers: Vec<_> = cache
-        .nodes
-        .all()
-        .filter(|node| node.labels().contains_key(MANAGER))
-        .collect();
     let mut prepared = PrepareResponse {
-        warnings: Vec::new(),
-        // An older leader would start a new task while the one whose volumes it adopts is still running.
-        adopted: !managers.iter().any(|node| predates_0_3(node)),
-        moves: BTreeMap::new(),
-        needs_constraints: managers.iter().any(|node| is_outdated(node)),
+        adopted: true,
+        ..PrepareResponse::default()
     };
     let (mut released, mut errors) = (BTreeMap::new(), Vec::new());
     for Service {
@@ -98,19 +88,17 @@ pub(crate) fn plan(
         let text = format!("the data of volume {volume} remains on node {node}, which {reason}");
         prepared.warnings.push(text);
     }
-    if !prepared.needs_constraints {
-        let mut groups = groups(&services);
-        // Groups that already have a node come first, so that the others can avoid that node.
-        groups.sort_by_cached_key(|group| volume_nodes(cache, group).is_empty());
-        let mut load = BTreeMap::new();
-        for group in groups {
-            let moves = required_moves(cache, &group);
-            if !request.allow_empty && moves.is_empty() {
-                check_colocated(cache, &group)?;
-            }
-            prepared.moves.extend(moves);
-            actions.extend(reserve(cache, &group, local_node, &mut load));
+    let mut groups = groups(&services);
+    // Groups that already have a node come first, so that the others can avoid that node.
+    groups.sort_by_cached_key(|group| volume_nodes(cache, group).is_empty());
+    let mut load = BTreeMap::new();
+    for group in groups {
+        let moves = required_moves(cache, &group);
+        if !request.allow_empty && moves.is_empty() {
+            check_colocated(cache, &group)?;
         }
+        prepared.moves.extend(moves);
+        actions.extend(reserve(cache, &group, local_node, &mut load));
     }
     Ok((actions, prepared))
 }

@@ -11,9 +11,7 @@ use orc_host::swarm::standby::{Standby, StandbyCopy, StandbyRequest};
 use orc_host::swarm::volumes::MoveEvent;
 use orc_host::volume::snapshot::StandbyAction;
 use orc_reconcile::cache::Cache;
-use orc_reconcile::object::ResourceExt;
 use orc_reconcile::pods;
-use orc_reconcile::volume::inventory::predates_0_3;
 use orc_reconcile::volume::record::{NodeStatus, VolumeRecord};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -346,12 +344,6 @@ pub(super) async fn configure(cluster: &ClusterClient, request: &StandbyRequest)
     };
     cluster
         .transact_standbys(kinds, |cache, records, _| {
-            if let Some(node) = cache.nodes.all().find(|node| predates_0_3(node)) {
-                return Err(Error::unsupported(format!(
-                    "standby copies need orc 0.3.0 on every node: upgrade node {}",
-                    node.name()
-                )));
-            }
             for record in records
                 .values_mut()
                 .filter(|record| !record.project.is_empty() && record.project == request.project)

@@ -13,7 +13,6 @@ use orc_host::volume::aside::Aside;
 use orc_host::volume::snapshot::StandbyAction;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::volume::inventory::predates_0_3;
 use orc_reconcile::volume::mounts::extras_mounts;
 use orc_reconcile::volume::record::{NodeStatus, PROJECT, VolumeRecord};
 
@@ -57,7 +56,7 @@ pub(super) fn plan(
     let nodes = cache
         .nodes
         .all()
-        .filter(|node| NodeStatus::from_node(node) == NodeStatus::Ready && !predates_0_3(node));
+        .filter(|node| NodeStatus::from_node(node) == NodeStatus::Ready);
     let mut targets = Vec::from_iter(nodes.map(|node| node.name().to_owned()).filter(|node| {
         volumes
             .iter()

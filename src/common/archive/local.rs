@@ -24,7 +24,7 @@ pub(crate) fn pack_to_stream(
 
 /// Archives `files` without recursing, owned by root. Files that no longer exist are skipped.
 pub fn pack_files(files: Vec<NamedPath>) -> Stream<Bytes> {
-    pack_accepted_files(files, Box::new(|_, _| Ok(true)))
+    pack_accepted_files(files, Box::new(|_, _| true))
 }
 
 /// Like [`pack_files`], without the files that `accept` rejects. Nothing is read until the stream is polled.

@@ -18,8 +18,7 @@ pub struct NamedPath {
 }
 
 /// Decides whether to archive the file with this index in a list, from what has its path when its turn comes.
-/// The metadata is `None` if the file is gone.
-pub type Accept<'a> = dyn Fn(usize, Option<&Metadata>) -> Result<bool> + Send + 'a;
+pub type Accept<'a> = dyn Fn(usize, &Metadata) -> bool + Send + 'a;
 
 #[derive(Debug, Clone, Default)]
 pub struct UnpackOptions {

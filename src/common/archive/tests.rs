@@ -51,10 +51,10 @@ fn both_pack_ordinary_files_to_the_same_bytes() {
         path: tree.path().join(name),
         archive_name: name.into(),
     });
-    let all = packed!(pack_files(&files, &|_, _| Ok(true)));
-    let some = packed!(pack_files(&files, &|index, found| {
-        assert_eq!(found.is_none(), files[index].path.ends_with("gone"));
-        Ok(index != 2)
+    let all = packed!(pack_files(&files, &|_, _| true));
+    let some = packed!(pack_files(&files, &|index, _| {
+        assert!(!files[index].path.ends_with("gone"));
+        index != 2
     }));
     assert!(all.len() > 40_000 && some.len() < 40_000);
     for (path, hidden) in [

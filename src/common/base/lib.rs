@@ -22,6 +22,7 @@ pub mod name;
 pub mod os;
 mod random_name;
 pub mod redact;
+pub mod release;
 pub mod revision;
 pub mod route;
 pub mod schedule;

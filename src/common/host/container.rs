@@ -554,7 +554,7 @@ pub struct UserIds {
     pub groups: Vec<u32>,
 }
 
-/// What the host resolved for a container, beyond the fields of [`Container`]. An older daemon reports none of it.
+/// What the host resolved for a container, beyond the fields of [`Container`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Details {

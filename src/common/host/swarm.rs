@@ -334,10 +334,8 @@ pub trait Services: Send + Sync {
     /// Removes an overlay network. `Invalid` while services use it; the error lists them.
     async fn remove_network(&self, name: &str) -> Result<()>;
 
-    /// The services and tasks of one project or stack. `Unsupported` before release 0.4.0.
-    async fn project_state(&self, _project: &str) -> Result<ProjectState> {
-        unsupported()
-    }
+    /// The services and tasks of one project or stack.
+    async fn project_state(&self, project: &str) -> Result<ProjectState>;
 
     /// Yields whenever [`Self::project_state`] may have changed.
     async fn watch_project(&self, _project: &str) -> Result<Stream<()>> {
@@ -345,20 +343,14 @@ pub trait Services: Send + Sync {
     }
 
     /// The revision history of a Compose project, or `null`.
-    async fn shared_history(&self, _project: &str) -> Result<serde_json::Value> {
-        unsupported()
-    }
+    async fn shared_history(&self, project: &str) -> Result<serde_json::Value>;
 
     /// Replaces that history, which may have up to 1 MiB; `null` deletes it.
-    async fn set_shared_history(&self, _project: &str, _history: &serde_json::Value) -> Result<()> {
-        unsupported()
-    }
+    async fn set_shared_history(&self, project: &str, history: &serde_json::Value) -> Result<()>;
 
     /// Locks a Compose project across all managers until the stream is dropped. Yields `false` if it has to
     /// wait, and `true` once the lock is held.
-    async fn lock_project_in_cluster(&self, _project: &str) -> Result<Stream<bool>> {
-        unsupported()
-    }
+    async fn lock_project_in_cluster(&self, project: &str) -> Result<Stream<bool>>;
 }
 
 /// No task is older than the state of its service.

@@ -57,7 +57,7 @@ impl Client {
     /// Connects to the daemon at `socket` and pings it.
     ///
     /// Fails with `Unavailable` if nothing is listening (the caller may then start a daemon), `Denied`
-    /// without permission on the socket, and `Unsupported` if the server is not orc.
+    /// without permission on the socket, and `Unsupported` if the server is not orc or is too old.
     pub async fn connect(socket: &Path) -> Result<Self> {
         let client = Self::with_dialer(Socket(socket.to_owned()));
         client.ping().await?;
@@ -144,7 +144,7 @@ impl Client {
         self.connections.fill().await
     }
 
-    /// Checks that the daemon responds and that it is orc.
+    /// Checks that the daemon responds and that it is a release of orc that fits this client.
     pub async fn ping(&self) -> Result<()> {
         let response = ApiRequest::get(RequestUri::new("/_ping"))
             .send(&self.connections)
@@ -154,7 +154,7 @@ impl Client {
             .get("server")
             .and_then(|server| server.to_str().ok());
         match server {
-            Some(server) if server.starts_with("orc") => Ok(()),
+            Some(server) if server.starts_with("orc") => orc_base::release::check_daemon(server),
             _ => Err(Error::unsupported(format!(
                 "the server at {} is {}, not orc",
                 self.connections.daemon,

@@ -24,9 +24,6 @@ pub struct StagingDirectory {
     pub name: Name,
     /// The path on the daemon's host.
     pub path: PathBuf,
-    /// In a mirror, the versions of its entries. Only the client knows their meaning.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub versions: Vec<u64>,
 }
 
 /// The changes to a mirror.
@@ -91,15 +88,9 @@ pub trait Storage: Send + Sync {
     /// stays open; dropping it removes the directory, so a killed client leaves nothing behind.
     async fn upload(&self, tar: Stream<Bytes>) -> Result<Stream<StagingDirectory>>;
 
-    /// Like [`Storage::upload`], but the directory stays in the build cache, and has what the last client with
-    /// this `key` left in it.
-    async fn open_mirror(&self, key: &str) -> Result<Stream<StagingDirectory>>;
-
     /// Opens a session through which a build requests the files that its steps read. It lasts until the stream is
     /// dropped.
-    async fn open_build_session(&self) -> Result<Stream<SessionEvent>> {
-        Err(Error::unsupported("build sessions are not supported"))
-    }
+    async fn open_build_session(&self) -> Result<Stream<SessionEvent>>;
 
     /// The builder's end of a session that is open. Only the daemon has it.
     fn build_session(&self, name: &Name) -> Result<Arc<dyn BuildSession>> {

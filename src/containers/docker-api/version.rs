@@ -3,6 +3,8 @@
 pub const ENGINE: &str = "28.5.2";
 pub const COMPOSE: &str = "5.5.0";
 pub const BUILDX: &str = "0.29.1";
+/// The request header in which orc's own client sends its version.
+pub(crate) const HEADER: &str = "orc-version";
 const SEPARATOR: &str = "+orc.";
 
 /// Docker's version, with orc's as semantic versioning's build metadata.

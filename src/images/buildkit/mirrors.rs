@@ -1,7 +1,7 @@
 //! The daemon's end of the transfers of build contexts from orc's own client.
 //!
 //! In a session, the build asks for the paths that its steps read, and the client answers with an update of the
-//! mirror. A client of release 0.3.0 has no session: it opens a mirror and updates it before the build.
+//! mirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,14 +16,13 @@ use orc_archive::linux::mirror::Mirror;
 use orc_archive::linux::unpack::Unpacker;
 use orc_archive::pipe::{self, PipeReader, blocking};
 use orc_base::{Error, Id, Name, Result};
-use orc_docker_api::storage::{MirrorUpdate, SessionEvent, StagingDirectory, TransferRequest};
+use orc_docker_api::storage::{MirrorUpdate, SessionEvent, TransferRequest};
 use orc_host::image::Credentials;
 use orc_host::image::build_session::{
     BuildResult, BuildSession, Directory, FileFilter, TransferProgress,
 };
 use orc_host::progress::Silent;
-use orc_host::stream::{Bytes, Stream, lease};
-use orc_image::store::{Ingest, Store};
+use orc_host::stream::{Bytes, Stream};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::io::StreamReader;
 
@@ -96,32 +95,7 @@ impl OpenMirror {
     }
 }
 
-/// Ends an ingest on a blocking thread, because that measures and trims the build cache.
-struct IngestGuard(Option<Ingest>);
-
-impl Drop for IngestGuard {
-    fn drop(&mut self) {
-        let ingest = self.0.take();
-        tokio::task::spawn_blocking(move || drop(ingest));
-    }
-}
-
 impl Mirrors {
-    /// Opens a mirror outside a session.
-    pub async fn open(&self, store: &Store, key: &str) -> Result<Stream<StagingDirectory>> {
-        let ingest = store.begin_ingest();
-        ingest.mark_finished();
-        let directory = store.context_mirror(&ingest, &["upload", key]).await?;
-        let ingest = IngestGuard(Some(ingest));
-        let (open, versions, _) = OpenMirror::open(Arc::new(directory)).await?;
-        let staged = StagingDirectory {
-            name: self.mirrors.insert(&open)?,
-            path: Mirror::files((*open.directory).as_ref()),
-            versions,
-        };
-        Ok(lease(staged, (open, ingest)))
-    }
-
     /// The session lasts until the stream is dropped.
     pub fn open_session(&self) -> Result<Stream<SessionEvent>> {
         let (requests, queue) = mpsc::channel(1);

@@ -153,10 +153,6 @@ async fn sync(
                     },
                 );
             }
-            // A node running an earlier release does not support routes.
-            Err(error) if error.kind() == Kind::Unsupported && desired.version.is_empty() => {
-                node_version = Some(String::new());
-            }
             Err(error) => {
                 tracing::debug!(node, %error, "send the routes");
                 shared

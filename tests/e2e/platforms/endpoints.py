@@ -123,7 +123,7 @@ def webhook_port():
         expect({401}, port(), route, b"{}", signed(b"{}", b""))
         expect({401}, port(), route, b"{}", signed(b"[]"))
         expect({401, 403}, connect("anonymous"), route, b"{}", signed(b"{}"))
-        expect({404}, session("editor"), route, b"{}", signed(b"{}"))
+        expect({404}, session("editor"), route, b"{}", signed(b"{}") + "User-Agent: forge\r\n")
         for size, status in ((25 << 20, 202), ((25 << 20) + 1, 413)):
             body = b"[" * size
             with memory_cap(route):
@@ -144,7 +144,9 @@ def sessions():
             body = b"null" if route.objects else b""
             expect({403}, session("stranger", "bank"), route, body)
             expect({200, 204}, session("editor"), route, body)
-    expect({404}, session("editor"), SOCKET[0]._replace(path="/orc/v1/undeclared"))
+    # These requests look like those of orc 0.4.0, which sends no version.
+    assert "upgrade the client" in expect({400}, session("editor"), SOCKET[0]._replace(path="/orc/v1/undeclared"))
+    expect({404}, session("editor"), SOCKET[0]._replace(path="/undeclared"))
 
 
 def custom_roles():

@@ -9,7 +9,7 @@ use clap::Args;
 use orc_apply::connect::no_cluster_error;
 use orc_apply::grant::Grant;
 use orc_apply::{kubeconfig, kubeconfig_file};
-use orc_base::{Error, Kind, Result, units};
+use orc_base::{Error, Result, units};
 use orc_commands::cluster_port;
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::render::document;
@@ -76,14 +76,10 @@ impl Config {
         match (&self.user, self.expires) {
             (None, validity) if source.is_local => {
                 let membership = session.membership().await?;
-                match membership
+                let text = membership
                     .expiring_kubeconfig(validity.unwrap_or(MAX_LIFETIME))
-                    .await
-                {
-                    // A daemon before 0.3.0.
-                    Err(error) if validity.is_none() && error.kind() == Kind::Unsupported => {}
-                    text => config = kubeconfig::parse("the daemon's kubeconfig", &text?)?,
-                }
+                    .await?;
+                config = kubeconfig::parse("the daemon's kubeconfig", &text)?;
                 report_revocability(&config)?;
             }
             (None, Some(_)) => {
@@ -159,7 +155,7 @@ fn report_revocability(admin: &serde_json::Value) -> Result<()> {
             Some((_, id)) if orc_terminal::terminal::stderr_is_terminal() => note_revocation(id),
             Some(_) => {}
             None => out::warning(
-                "this certificate is not recorded, so only `orc kube credential revoke --user orc-admin` revokes it: recording needs orc 0.4.0 and a quorum; see the daemon's log",
+                "this certificate is not recorded, so only `orc kube credential revoke --user orc-admin` revokes it: recording needs a quorum; see the daemon's log",
             ),
         }
     }

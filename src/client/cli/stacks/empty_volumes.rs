@@ -19,7 +19,7 @@ impl EmptyVolumes {
         self,
         membership: &dyn Membership,
         services: &[ServiceSpec],
-    ) -> Result<bool> {
+    ) -> Result<()> {
         volumes::prepare(membership, services, self.allow_empty_volumes).await
     }
 }

@@ -1,7 +1,7 @@
 //! `orc why`: explains the state of a service, and the placement of its pods.
 
 use clap::Args;
-use orc_base::{Error, Kind, Result};
+use orc_base::{Context as _, Error, Kind, Result};
 use orc_commands::exit::{Failure, OK, Outcome};
 use orc_compose::load::{LoadOptions, load};
 use orc_deploy::connection::Connection;
@@ -145,20 +145,14 @@ impl Why {
 
 /// Fails if a part of orc does not work, since the explanation may then be incomplete.
 fn print_problems(problems: Result<Vec<Problem>>, related: &Related) -> Outcome {
-    match problems {
-        Ok(mut problems) => {
-            problems.retain(|problem| problem.is_own_failure() || related.includes(problem));
-            for problem in &problems {
-                let text = format!("{}: {}", problem.subject(), problem.detail());
-                out::line(&escape::line(&text));
-            }
-            if problems.iter().any(Problem::is_own_failure) {
-                return Err(Failure::silent(1));
-            }
-        }
-        // An older daemon has no such list.
-        Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => {}
-        Err(error) => return Err(error.within("list what needs attention").into()),
+    let mut problems = problems.context(|| "list what needs attention")?;
+    problems.retain(|problem| problem.is_own_failure() || related.includes(problem));
+    for problem in &problems {
+        let text = format!("{}: {}", problem.subject(), problem.detail());
+        out::line(&escape::line(&text));
+    }
+    if problems.iter().any(Problem::is_own_failure) {
+        return Err(Failure::silent(1));
     }
     Ok(OK)
 }

@@ -2,7 +2,7 @@
 //! daemon's environment.
 
 use clap::Args;
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Result};
 use orc_commands::exit::{Failure, OK, Outcome};
 use orc_commands::ufw;
 use orc_deploy::protection::loss;
@@ -66,12 +66,6 @@ async fn daemon_checks(session: &Session) -> Result<Vec<Check>> {
     ] {
         match found {
             Ok(found) => checks.extend(found),
-            Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => {
-                let error = Error::unsupported(
-                    "the daemon is too old for this check: run `sudo orc daemon restart`",
-                );
-                checks.push(Check::new(name, Status::Warning, Err(error)));
-            }
             Err(error) => checks.push(Check::new(name, Status::Failed, Err(error))),
         }
     }
@@ -114,9 +108,8 @@ async fn redundancy_checks(session: &Session, state: &LocalState) -> Result<Vec<
         status: Status::Warning,
         detail,
     }));
-    // An older daemon cannot list them.
-    let copies = session.client().await?.standby_generations().await;
-    if copies.is_ok_and(|copies| !copies.is_empty()) {
+    let copies = session.client().await?.standby_generations().await?;
+    if !copies.is_empty() {
         let detail = "`orc volume ls --standby` lists them, and `orc up --failover` uses them";
         checks.push(Check {
             name: "standby copies".into(),

@@ -134,8 +134,8 @@ async fn copy(from: &Client, to: &Client, id: &str) -> Result<()> {
         load(from.save_image_without(id, present).await?).await
     };
     match partial.await {
-        // One of the daemons is older, or a blob was removed in the meantime.
-        Err(error) if matches!(error.kind(), Kind::Unsupported | Kind::NotFound) => {
+        // A blob was removed in the meantime.
+        Err(error) if error.kind() == Kind::NotFound => {
             load(from.save_images(&[id.to_owned()]).await?).await
         }
         copied => copied,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use orc_archive::local::{self, NamedPath};
-use orc_base::{Error, Name, Result, Time, os};
+use orc_base::{Name, Result, Time, os};
 use orc_docker_api::storage::{MAX_MIRROR_ENTRIES, MirrorUpdate, Storage};
 use orc_host::stream::{Bytes, Stream};
 
@@ -109,15 +109,6 @@ fn entries(listing: &Listing, now: Time) -> Vec<ContextEntry> {
     listing.iter().map(entry).collect()
 }
 
-/// What happens to a file that has vanished or changed since it was listed.
-#[derive(Clone, Copy)]
-pub(super) enum OnChange {
-    /// The daemon notices that it is missing, and asks again.
-    Omit,
-    /// For a daemon of release 0.3.0, which records whatever was announced. The error is a `Conflict`.
-    Fail,
-}
-
 /// The update of a mirror that has the versions `present`, and its archive. `None` if there are too many entries,
 /// or a name is not valid UTF-8. `now` is a time before the listing was made.
 pub(super) fn difference(
@@ -125,7 +116,6 @@ pub(super) fn difference(
     listing: &Listing,
     now: Time,
     present: &[u64],
-    on_change: OnChange,
 ) -> Option<(MirrorUpdate, Stream<Bytes>)> {
     if listing.len() > MAX_MIRROR_ENTRIES {
         return None;
@@ -147,16 +137,8 @@ pub(super) fn difference(
     let announce = |entry: &ContextEntry| Some((os::to_slash(entry.path.to_str()?), entry.version));
     let added = entries.iter().map(announce).collect::<Option<_>>()?;
     let files = named_paths(root, entries.iter().map(|entry| &entry.path));
-    let accept = move |index: usize, found: Option<&Metadata>| {
-        let entry = &entries[index];
-        let is_accepted = found.is_some_and(|found| entry.accepts(&Stamp::of(found)));
-        match on_change {
-            OnChange::Fail if !is_accepted => {
-                Err(Error::conflict("changed while it was being sent"))
-            }
-            _ => Ok(is_accepted),
-        }
-    };
+    // The daemon notices what is missing, and asks again.
+    let accept = move |index: usize, found: &Metadata| entries[index].accepts(&Stamp::of(found));
     let tar = local::pack_accepted_files(files, Box::new(accept));
     Some((MirrorUpdate { stale, added }, tar))
 }
@@ -194,28 +176,7 @@ fn named_paths<'a>(root: &Path, paths: impl Iterator<Item = &'a PathBuf>) -> Vec
 
 #[cfg(test)]
 mod tests {
-    use orc_base::Kind;
-    use orc_base::clock::{Clock, SystemClock};
-
     use super::*;
-    use crate::build::listing::list;
-
-    #[tokio::test]
-    async fn an_old_daemon_gets_no_complete_archive_after_a_swap() {
-        let context = tempfile::tempdir().unwrap();
-        let at = |name: &str| context.path().join(name);
-        for name in ["a", "b"] {
-            std::fs::create_dir(at(name)).unwrap();
-            std::fs::write(at(name).join("file"), name).unwrap();
-        }
-        let listing = list(context.path(), &Default::default(), &["a".into()]).unwrap();
-        let now = SystemClock.now().plus(RACY_WINDOW);
-        let (_, tar) = difference(context.path(), &listing, now, &[], OnChange::Fail).unwrap();
-        std::fs::rename(at("a"), at("old")).unwrap();
-        std::fs::rename(at("b"), at("a")).unwrap();
-        let error = tar.try_collect::<Vec<_>>().await.unwrap_err();
-        assert_eq!(error.kind(), Kind::Conflict);
-    }
 
     #[test]
     fn trusts_only_stamps_that_show_every_change() {

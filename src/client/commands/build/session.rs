@@ -17,7 +17,7 @@ use orc_host::image::build::ContextSource;
 use orc_host::stream::Stream;
 
 use crate::build::listing;
-use crate::build::mirror::{self, OnChange};
+use crate::build::mirror;
 
 const IGNORE_FILE: &str = ".dockerignore";
 
@@ -36,7 +36,6 @@ struct Sender {
 }
 
 impl Session {
-    /// Fails with `Unsupported` on a daemon of release 0.3.0 or earlier.
     pub async fn open(storage: Arc<dyn Storage>, clock: Arc<dyn Clock>) -> Result<Self> {
         let mut requests = storage.open_build_session().await?;
         let Some(SessionEvent::Opened(name)) = requests.next().await.transpose()? else {
@@ -124,16 +123,14 @@ impl Sender {
                 Ok((root, listing))
             });
             let (root, listing) = listed.await.context(|| sending(path))?;
-            mirror::difference(&root, &listing, now, &versions, OnChange::Omit).unwrap_or_else(
-                || {
-                    // The daemon keeps no index of entries that were not announced.
-                    let (stale, added) = (versions.into_iter().collect(), Vec::new());
-                    (
-                        MirrorUpdate { stale, added },
-                        mirror::pack_all(&root, &listing),
-                    )
-                },
-            )
+            mirror::difference(&root, &listing, now, &versions).unwrap_or_else(|| {
+                // The daemon keeps no index of entries that were not announced.
+                let (stale, added) = (versions.into_iter().collect(), Vec::new());
+                (
+                    MirrorUpdate { stale, added },
+                    mirror::pack_all(&root, &listing),
+                )
+            })
         };
         mirror::send(&*self.storage, &mirror, update, tar)
             .await

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use orc_archive::pipe::blocking;
-use orc_base::clock::{Clock, SystemClock};
-use orc_base::{Context, Error, Kind, Name, Result, fs, os, text};
+use orc_base::clock::SystemClock;
+use orc_base::{Context, Error, Name, Result, fs, os, text};
 use orc_docker_api::Client;
 use orc_docker_api::storage::{StagingDirectory, Storage};
 use orc_dockerfile::MAX_DOCKERFILE_BYTES;
@@ -24,7 +24,7 @@ use orc_host::stream::Stream;
 
 use crate::build::context::suggestions;
 use crate::build::listing::{self, Listing};
-use crate::build::mirror::{self, OnChange};
+use crate::build::mirror;
 use crate::build::output::unpack;
 use crate::build::session::{Session, sending};
 
@@ -41,14 +41,7 @@ pub fn build(
             exports: Vec::new(),
         };
         leave_out_keys(&mut request.spec)?;
-        // The daemon's age is checked only after a failure, which saves a round trip.
-        let mut spec = request.spec.clone();
-        match transfer.prepare(&mut spec).await {
-            Ok(()) => request.spec = spec,
-            Err(error) if !lacks_staging(&transfer.client).await => return Err(error),
-            Err(_) if transfer.client.is_remote() => attach_context(&mut request)?,
-            Err(_) => {}
-        }
+        transfer.prepare(&mut request.spec).await?;
         let session = transfer.session.take();
         let name = session.as_ref().map(|session| session.name().as_str());
         let mut events = transfer.client.send_build(request, name).await?;
@@ -68,23 +61,6 @@ fn leave_out_keys(spec: &mut BuildSpec) -> Result<()> {
         let mut ignore = read_ignore(path, Some(&mut spec.dockerfile))?;
         ignore.add_files(path, &spec.key_files)?;
         attach_rules(&mut spec.dockerfile, &ignore);
-    }
-    Ok(())
-}
-
-/// A daemon of release 0.1.0 has no staging directories, and uses all paths in place.
-async fn lacks_staging(client: &Client) -> bool {
-    let probe = client.directory_identity(Path::new("/")).await;
-    probe.is_err_and(|error| error.kind() == Kind::Unsupported)
-}
-
-/// Sends the main context as the request's archive.
-fn attach_context(request: &mut BuildRequest) -> Result<()> {
-    if let ContextSource::Directory { path, .. } = &request.spec.context {
-        let ignore = read_ignore(path, Some(&mut request.spec.dockerfile))?;
-        request.archive = Some(mirror::pack_all(path, &listing::list(path, &ignore, &[])?));
-        request.spec.context = ContextSource::Archive;
-        attach_rules(&mut request.spec.dockerfile, &ignore);
     }
     Ok(())
 }
@@ -128,7 +104,7 @@ impl Transfer {
         &mut self,
         context: &mut ContextSource,
         name: Option<&str>,
-        mut dockerfile: Option<&mut DockerfileSource>,
+        dockerfile: Option<&mut DockerfileSource>,
         key_files: &[PathBuf],
     ) -> Result<()> {
         match context {
@@ -136,15 +112,12 @@ impl Transfer {
                 // A request has no rules for a named context, so the daemon must not read one with a key in place.
                 let has_keys = Ignore::default().add_files(path, key_files)?;
                 if has_keys || needs_upload(&self.client, path).await? {
-                    let mut ignore = read_ignore(path, dockerfile.as_deref_mut())?;
+                    let mut ignore = read_ignore(path, dockerfile)?;
                     ignore.add_files(path, key_files)?;
-                    let shared = self.share(path, name, ignore.clone()).await;
-                    *context = shared.context(|| sending(path))?;
-                    if let (ContextSource::Directory { .. }, Some(dockerfile)) =
-                        (context, dockerfile)
-                    {
-                        attach_rules(dockerfile, &ignore);
-                    }
+                    *context = self
+                        .share(path, name, ignore)
+                        .await
+                        .context(|| sending(path))?;
                 }
                 Ok(())
             }
@@ -155,7 +128,7 @@ impl Transfer {
 
     async fn prepare_layout(&mut self, path: &mut PathBuf) -> Result<()> {
         if needs_upload(&self.client, path).await? {
-            let staged = self.stage_all(path, Ignore::default()).await;
+            let staged = self.stage_all(path).await;
             *path = staged.context(|| sending(path))?;
         }
         Ok(())
@@ -169,43 +142,14 @@ impl Transfer {
         ignore: Ignore,
     ) -> Result<ContextSource> {
         let session = match self.session.take() {
-            Some(session) => Ok(session),
-            None => Session::open(Arc::new(self.client.clone()), Arc::new(SystemClock)).await,
+            Some(session) => session,
+            None => Session::open(Arc::new(self.client.clone()), Arc::new(SystemClock)).await?,
         };
-        match session {
-            Err(error) if error.kind() == Kind::Unsupported => Ok(ContextSource::Directory {
-                path: self.send_in_advance(path, ignore).await?,
-                identity: None,
-            }),
-            session => Ok(self.session.insert(session?).share(path, name, ignore)),
-        }
+        Ok(self.session.insert(session).share(path, name, ignore))
     }
 
-    /// Sends all that is not excluded to a daemon without build sessions, and returns its path there.
-    async fn send_in_advance(&mut self, path: &Path, ignore: Ignore) -> Result<PathBuf> {
-        let key = orc_notation::digest::Digest::of(format!("{path:?}").as_bytes());
-        let staged = match self.client.open_mirror(key.hex()).await {
-            // A daemon of release 0.2.0.
-            Err(error)
-                if error.kind() == Kind::Unsupported && !lacks_staging(&self.client).await =>
-            {
-                return self.stage_all(path, ignore).await;
-            }
-            lease => self.hold(lease?).await?,
-        };
-        let (now, listing) = (SystemClock.now(), list_all(path, ignore.clone()).await?);
-        let difference = mirror::difference(path, &listing, now, &staged.versions, OnChange::Fail);
-        if let Some((update, tar)) = difference {
-            match mirror::send(&self.client, &staged.name, update, tar).await {
-                Err(error) if error.kind() == Kind::Conflict => {}
-                sent => return sent.map(|()| staged.path),
-            }
-        }
-        self.stage_all(path, ignore).await
-    }
-
-    async fn stage_all(&mut self, path: &Path, ignore: Ignore) -> Result<PathBuf> {
-        let listing = list_all(path, ignore).await?;
+    async fn stage_all(&mut self, path: &Path) -> Result<PathBuf> {
+        let listing = list_all(path).await?;
         Ok(self.stage(path, &listing).await?.path)
     }
 
@@ -310,7 +254,7 @@ fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Res
     parsed
 }
 
-/// Makes `rules` the Dockerfile's own, which replace the context's ignore file. A context that is sent in advance may lack that.
+/// Makes `rules` the Dockerfile's own, which replace the context's ignore file.
 fn attach_rules(dockerfile: &mut DockerfileSource, rules: &Ignore) {
     if let DockerfileSource::Text { ignore, .. } = dockerfile {
         // The space keeps a pattern from becoming a comment.
@@ -339,9 +283,9 @@ fn read_text(context: &Path, name: &str, limit: u64) -> Result<String> {
     text::decode(name, &fs::read_limited(&path, limit)?)
 }
 
-async fn list_all(root: &Path, ignore: Ignore) -> Result<Listing> {
+async fn list_all(root: &Path) -> Result<Listing> {
     let root = root.to_owned();
-    blocking(move || listing::list(&root, &ignore, &[])).await
+    blocking(move || listing::list(&root, &Ignore::default(), &[])).await
 }
 
 #[cfg(test)]
@@ -364,7 +308,7 @@ mod tests {
         assert_eq!(read_text(&context, "inside", 99).unwrap(), "FROM scratch");
         for name in ["relative", "absolute", "../private"] {
             let error = read_text(&context, name, 99).unwrap_err();
-            assert_eq!(error.kind(), Kind::Invalid, "{name}");
+            assert_eq!(error.kind(), orc_base::Kind::Invalid, "{name}");
         }
     }
 }

@@ -17,7 +17,7 @@ probe() {
     [ ! -d /run/systemd/system ] || echo systemd=true
     if [ -x "$orc" ]; then
         echo "digest=$(digest "$orc")"
-        # The second line replaces the first, except in release 0.1.0, which does not know its commit.
+        # The second line, which has the commit, replaces the first if the daemon responds.
         "$orc" --version | sed 's/^orc /version=/'
         "$orc" version --format 'version={{.Client.Version}}{{with .Client.GitCommit}}+{{.}}{{end}}' 2>/dev/null || true
         echo
@@ -36,8 +36,7 @@ install() { # DIGEST
     chmod 755 "$new"
     version=$("$new" --version) || fail "the binary does not run on $(uname -sm): pass a release with --release, or a static binary with --binary"
     case $version in orc\ *) ;; *) fail 'the binary is not orc' ;; esac
-    # Release 0.1.0 has no configuration file.
-    case $("$new" daemon run --help) in *--validate*) "$new" daemon run --validate >/dev/null ;; esac
+    "$new" daemon run --validate >/dev/null
     if old=$("$orc" --version 2>/dev/null); then
         [ "$(printf '%s\n' "$old" "$version" | sort -V | tail -n 1)" = "$version" ] || fail "$old is newer than $version"
         # After a failed upgrade, the last one that worked stays.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, release};
 use orc_host::swarm::{Membership, Node, NodeState};
 use orc_terminal::out;
 
@@ -31,6 +31,9 @@ pub async fn upgrade(
     mut options: Upgrade,
     binaries: &mut Binaries,
 ) -> Result<()> {
+    let all = membership.nodes().await?;
+    release::check_upgrade(all.iter().map(|node| (&*node.name, &*node.engine_version)))
+        .context(|| "nothing was changed")?;
     // A node that an earlier attempt left down comes before the others of its role.
     options.nodes.sort_by_key(|node| {
         (

@@ -1,7 +1,4 @@
-//! The stored form of a record, which extends the history of earlier releases.
-//!
-//! Their clients roll back to any item of `revisions`, and drop unknown members when they write. So only what
-//! they may safely deploy is stored there, and everything else in `attempts`.
+//! The stored form of a record. Release 0.4.0 kept the revisions that are not good apart, in `attempts`.
 
 use orc_base::{Result, Time};
 use orc_host::storage::in_use::References;
@@ -21,13 +18,7 @@ impl Record {
     }
 
     pub fn to_json(&self) -> Result<Value> {
-        let (revisions, attempts): (Vec<_>, Vec<_>) = self
-            .revisions
-            .iter()
-            .partition(|revision| revision.is_deployable_file());
         let mut stored = serde_json::to_value(self)?;
-        stored["revisions"] = serde_json::to_value(revisions)?;
-        stored["attempts"] = serde_json::to_value(attempts)?;
         let retained = self.references();
         stored["retained"] = json!({ "images": retained.images, "volumes": retained.volumes });
         Ok(stored)
@@ -96,10 +87,19 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_record_is_written_back_unchanged() {
+    fn a_stored_record_is_written_back_as_one_list() {
+        let mut expected = fixture();
+        let attempts = expected
+            .as_object_mut()
+            .unwrap()
+            .remove("attempts")
+            .unwrap();
+        let revisions = expected["revisions"].as_array_mut().unwrap();
+        revisions.extend(attempts.as_array().unwrap().iter().cloned());
+        revisions.sort_by_key(|revision| revision["number"].as_u64());
         assert_eq!(
             Record::from_json(fixture()).unwrap().to_json().unwrap(),
-            fixture()
+            expected
         );
     }
 

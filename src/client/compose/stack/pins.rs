@@ -1,13 +1,10 @@
 //! Handles the placement constraint with which release 0.1.0 pinned a service to the node of its volumes.
 //! Does no I/O.
 //!
-//! The scheduler makes the pin unnecessary, but removing it would restart the service, and a 0.1.0 manager
-//! still needs it.
+//! The scheduler makes the pin unnecessary, but removing it would restart the service.
 
 use orc_host::swarm::volumes::local_volume;
 use orc_host::swarm::{Node, Service, ServiceMode, ServiceSpec};
-
-use crate::stack::objects::stack_of;
 
 const HOSTNAME_CONSTRAINT: &str = "node.hostname==";
 /// Marks a service whose hostname constraint comes from its Compose file, so that the constraint is removed
@@ -49,28 +46,6 @@ pub fn preserve_existing(desired: &mut [ServiceSpec], running: &[Service], nodes
                 .constraints
                 .extend(node.map(|node| format!("{HOSTNAME_CONSTRAINT}{node}")));
         }
-    }
-}
-
-/// Pins the remaining services to the node of the other services in their stack, or else to `local_node`.
-pub fn pin_unconstrained(
-    desired: &mut [ServiceSpec],
-    running: &[Service],
-    nodes: &[Node],
-    local_node: &str,
-) {
-    for spec in desired
-        .iter_mut()
-        .filter(|spec| has_local_volume(spec) && spec.task.constraints.is_empty())
-    {
-        let others = running.iter().map(|service| &service.spec);
-        let mut others = others.filter(|other| stack_of(&other.labels) == stack_of(&spec.labels));
-        let node = others
-            .find_map(|other| pinned_node(other, nodes))
-            .unwrap_or(local_node);
-        spec.task
-            .constraints
-            .push(format!("{HOSTNAME_CONSTRAINT}{node}"));
     }
 }
 

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use orc_base::{Kind, Result};
+use orc_base::Result;
 use orc_host::ingress::settings::{ROUTE, RouteSettings};
 use orc_host::network::Network;
-use orc_host::swarm::{
-    STACK, Service, ServiceMode, ServiceSpec, Services, Task, TaskState, UpdateState,
-};
+use orc_host::swarm::{Service, ServiceMode, ServiceSpec, Services, Task, TaskState, UpdateState};
 
 /// Label of a stopped service. Its value is the replica count that `start` restores.
 pub const STOPPED: &str = "orc.dev/stopped-replicas";
@@ -28,34 +26,11 @@ pub struct Deployed {
 impl Deployed {
     /// Reads the services before the tasks, so no task is older than its service's state.
     pub async fn read(cluster: &dyn Services, project: &str) -> Result<Self> {
-        match cluster.project_state(project).await {
-            // With a kubeconfig, an earlier release denies the routes that it does not know.
-            Err(error) if matches!(error.kind(), Kind::Unsupported | Kind::Denied) => {
-                Self::select(cluster, project).await
-            }
-            state => state.map(|state| Self {
-                project: project.to_owned(),
-                services: state.services,
-                tasks: state.tasks,
-            }),
-        }
-    }
-
-    async fn select(cluster: &dyn Services, project: &str) -> Result<Self> {
-        let mut services = cluster.list_services().await?;
-        services.retain(|service| {
-            service
-                .spec
-                .labels
-                .get(STACK)
-                .is_some_and(|stack| stack == project)
-        });
-        let mut tasks = cluster.list_tasks().await?;
-        tasks.retain(|task| services.iter().any(|service| service.id == task.service));
+        let state = cluster.project_state(project).await?;
         Ok(Self {
             project: project.to_owned(),
-            services,
-            tasks,
+            services: state.services,
+            tasks: state.tasks,
         })
     }
 

@@ -277,15 +277,11 @@ pub async fn observe(host: &dyn Host, project: &str) -> Result<Observed> {
     })
 }
 
-/// None on a daemon that does not support routes, such as dockerd.
 async fn routes(host: &dyn Host, project: &str) -> Result<BTreeMap<String, RoutedService>> {
     let Some(ingress) = host.ingress() else {
         return Ok(BTreeMap::new());
     };
-    match ingress.project_routes(project).await {
-        Err(error) if error.kind() == orc_base::Kind::Unsupported => Ok(BTreeMap::new()),
-        routes => routes,
-    }
+    ingress.project_routes(project).await
 }
 
 /// Adds the external networks that the host does not list: a worker can find overlay networks only by name.

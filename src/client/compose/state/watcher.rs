@@ -19,7 +19,7 @@ const MAX_PENDING: usize = 1024;
 pub struct Watcher {
     cluster: Arc<dyn Services>,
     project: String,
-    /// Without it, as with a manager of an earlier release, every call reads the project.
+    /// If the watch has failed, every call reads the project.
     changes: Option<Stream<()>>,
     last: Option<(Instant, Arc<Deployed>)>,
 }

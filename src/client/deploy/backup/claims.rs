@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use crate::backup::objects::{
     POLL_INTERVAL, TIMEOUT, connect_api, create, exists, find, merge, pods, text,
 };
-use crate::backup::session::{Finished, Session, can_keep_replaced};
+use crate::backup::session::{Finished, Session};
 use crate::connection::Connection;
 
 pub(super) const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
@@ -166,11 +166,6 @@ impl Claim {
         api: &dyn Objects,
     ) -> Result<(String, Destination)> {
         let (target, mut nodes) = (self.target(), connection.membership().await?.nodes().await?);
-        if self.keep_as.is_some() && !nodes.iter().all(can_keep_replaced) {
-            return Err(Error::unsupported(
-                "the replaced data cannot be kept: upgrade all nodes, or add `--discard-replaced`",
-            ));
-        }
         let all = pods(api, &target.namespace).await?;
         let used = BTreeSet::from_iter(
             mounted::users(&all, &target.name)

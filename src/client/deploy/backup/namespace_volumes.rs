@@ -23,7 +23,7 @@ use crate::backup::claims::{Claim, RECLAIM_POLICY, destination, is_provisioned, 
 use crate::backup::namespace::NamespaceRestore;
 use crate::backup::objects::{builtin_target, exists, find, merge, pod_spec, text, title};
 use crate::backup::series::RestoreJournal;
-use crate::backup::session::{Session, can_keep_replaced, can_run_tasks, choose_node, follow};
+use crate::backup::session::{Session, can_run_tasks, choose_node, follow};
 use crate::connection::Connection;
 use crate::target::location::active_node;
 
@@ -280,7 +280,6 @@ async fn move_out(
     let nodes = connection.membership().await?.nodes().await?;
     let node = volume.label(NODE_LABEL).unwrap_or_default();
     if volume.text(&["spec", RECLAIM_POLICY]) != "Delete"
-        || !nodes.iter().all(can_keep_replaced)
         || !nodes
             .iter()
             .any(|found| found.name == node && found.state == NodeState::Ready)

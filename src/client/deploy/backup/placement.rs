@@ -21,7 +21,7 @@ use orc_terminal::{escape, out};
 use crate::backup::claims::{self, Claim};
 use crate::backup::directory::ProjectDirectory;
 use crate::backup::objects::connect_api;
-use crate::backup::session::{can_keep_replaced, can_run_tasks, choose_node};
+use crate::backup::session::{can_run_tasks, choose_node};
 use crate::data::inventory;
 use crate::deploy::execute::ProjectContext;
 use crate::files::{is_database, names};
@@ -192,13 +192,6 @@ impl<'a> Planner<'a> {
                     .kept_at
                     .filter(|_| is_there)
                     .map(|time| self.kept_name(index, time));
-                let is_old = |found: &Node| found.name == node && !can_keep_replaced(found);
-                if destination.keep_as.is_some() && self.nodes.iter().any(is_old) {
-                    return Err(Error::unsupported(format!(
-                        "node {node} cannot keep what {} has now: upgrade it, or add `--discard-replaced`",
-                        destination.source
-                    )));
-                }
                 existing.push(destination.source.to_string());
             }
             if let Some(claim) = self.claim(index, &node).await? {

@@ -28,7 +28,7 @@ use crate::backup::claims::{Claim, MountedClaims};
 use crate::backup::directory::{ProjectDirectory, selecting_files};
 use crate::backup::placement::{Placement, Planner, Request, is_deployed};
 use crate::backup::preflight::NOT_STARTABLE;
-use crate::backup::series::{self, Phase, RestoreJournal};
+use crate::backup::series::{Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
 use crate::backup::{editor, guards, images, objects, preflight};
 use crate::connection::Connection;
@@ -141,19 +141,9 @@ impl Restore {
         session: &Session,
     ) -> Result<(Vec<Placement>, Vec<Claim>)> {
         let pending = self.journal.as_ref().map(|journal| &journal.pending);
-        let mut kept_at = self
+        let kept_at = self
             .keeps_replaced
             .then(|| pending.map_or(context.connection.now(), |pending| pending.started));
-        if kept_at.is_some()
-            && series::deployment(context.connection, &session.manifest.scope.subject())
-                .await?
-                .is_none()
-        {
-            out::warning(
-                "the daemon is older than 0.4.0, and does not keep the data that is replaced",
-            );
-            kept_at = None;
-        }
         // The clone's name may have gone to another project since.
         let is_foreign = self.clone_id.is_some()
             && record::read_or_empty(context)

@@ -14,7 +14,7 @@ use crate::target::location::{self, Location};
 /// For a restore that has changed nothing yet.
 const ABANDONED_AFTER: Duration = Duration::from_hours(24);
 
-/// `None` for a daemon or a connection that keeps no such record.
+/// `None` if the connection has no access to it.
 pub async fn deployment(connection: &dyn Connection, subject: &str) -> Result<Option<Deployment>> {
     match async { connection.backups().await?.deployment(subject).await }.await {
         Err(error) if is_unavailable(connection, &error) => Ok(None),
@@ -22,9 +22,9 @@ pub async fn deployment(connection: &dyn Connection, subject: &str) -> Result<Op
     }
 }
 
-/// Whether the daemon is too old to answer a request about backups on this connection.
+/// Whether a request failed because the connection, or the role of its kubeconfig, does not offer it.
 pub(crate) fn is_unavailable(connection: &dyn Connection, error: &Error) -> bool {
-    error.kind() == Kind::Unsupported || error.kind() == Kind::Denied && connection.is_scoped()
+    error.kind() == Kind::Denied && (connection.is_scoped() || !connection.has_operations())
 }
 
 /// After a restore of a cluster's state, its deployments are copies of those of the original cluster. Returns their subjects.

@@ -189,11 +189,6 @@ pub(super) fn can_run_tasks(node: &Node) -> bool {
     node.state == NodeState::Ready && node.spec.availability == Availability::Active
 }
 
-/// Older releases ignore `keep_as`.
-pub(super) fn can_keep_replaced(node: &Node) -> bool {
-    !matches!(&*node.engine_version, "0.1.0" | "0.3.0")
-}
-
 /// The node for data that was on `former`: that one if it can run tasks, or else preferably `local`.
 pub(super) fn choose_node(nodes: &[Node], former: &str, local: &str) -> String {
     let usable = nodes.iter().filter(|node| can_run_tasks(node));

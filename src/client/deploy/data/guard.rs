@@ -20,7 +20,7 @@ use crate::data::outdated::{self, OVERRIDE_HINT};
 use crate::data::paths::{self, inspect};
 use crate::data::standby;
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::record::{ignore_unsupported, optional};
+use crate::deploy::record::optional;
 use crate::files::server::shares_directory;
 use crate::target::location::{self, Deployment, local_node};
 
@@ -302,7 +302,7 @@ async fn unrecorded_volumes(context: &ProjectContext<'_>, data: &Inventory) -> R
 
 async fn cluster_volumes(context: &ProjectContext<'_>) -> Result<Vec<ClusterVolume>> {
     let membership = context.connection.membership().await?;
-    ignore_unsupported(membership.volume_copies().await)
+    membership.volume_copies().await
 }
 
 /// Fails if a project on the host would get an empty volume under a name that the cluster has on another node, as

@@ -60,8 +60,7 @@ impl Storage {
             .unwrap_or_default();
         if this.local_node.is_manager {
             let membership = context.connection.membership().await?;
-            let volumes = async { record::ignore_unsupported(membership.volume_copies().await) };
-            let listed = async { tokio::try_join!(membership.nodes(), volumes) };
+            let listed = async { tokio::try_join!(membership.nodes(), membership.volume_copies()) };
             (this.nodes, this.cluster_volumes) = match context.target.location() {
                 Location::Cluster => listed.await?,
                 Location::Host => record::optional(listed).await.unwrap_or_default(),

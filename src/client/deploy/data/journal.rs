@@ -6,7 +6,6 @@ use orc_host::journal::{Access, Entry};
 
 use crate::backup::series;
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::record::ignore_unsupported;
 use crate::handover::docker::{self, Stage};
 use crate::target::location::Location;
 
@@ -79,7 +78,9 @@ pub(crate) async fn check_replace(context: &ProjectContext<'_>, volumes: &[&str]
         .await?
         .into_iter()
         .map(|copy| (copy.name, copy.journal));
-    let failovers = ignore_unsupported(cluster.standbys().await)?
+    let failovers = cluster
+        .standbys()
+        .await?
         .into_iter()
         .map(|standby| (standby.volume, standby.journal));
     moves

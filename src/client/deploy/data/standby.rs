@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_host::volume::snapshot::Generations;
 
@@ -39,19 +39,10 @@ pub(crate) async fn stranded(
     connection: &dyn Connection,
     project: &Project,
 ) -> Result<BTreeMap<String, i64>> {
-    let listed = async { connection.snapshots().await?.standby_generations().await };
-    let all = match listed.await {
-        // An older daemon, or another engine.
-        Err(error)
-            if matches!(
-                error.kind(),
-                Kind::Unsupported | Kind::NotFound | Kind::Denied
-            ) =>
-        {
-            Generations::new()
-        }
-        all => all?,
-    };
+    if !connection.has_operations() || connection.is_scoped() {
+        return Ok(BTreeMap::new());
+    }
+    let all = connection.snapshots().await?.standby_generations().await?;
     let mut copies = select(&all, |name| belongs_to(project, name));
     if !copies.is_empty() && is_manager(connection).await? {
         for known in connection.membership().await?.volume_copies().await? {

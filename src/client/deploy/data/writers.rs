@@ -208,7 +208,7 @@ impl<'a> Survey<'a> {
         if wanted.is_empty() {
             return Ok(wanted);
         }
-        let answers = record::ignore_unsupported(self.ask("", &wanted).await)?;
+        let answers = self.ask("", &wanted).await?;
         let own = &self.context.project.name;
         let has_other_task = answers
             .iter()

@@ -269,7 +269,7 @@ impl ProjectContext<'_> {
                 .await
                 && observed.image(&image.id).is_none()
             {
-                // An older daemon, or a host that has no cluster yet, simply keeps the image.
+                // A host that has no cluster yet simply keeps the image.
                 let _ = self
                     .connection
                     .membership()

@@ -1,7 +1,7 @@
 //! The client side of project locks. A lock is held for as long as its connection is open.
 
 use futures_util::TryStreamExt;
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Result};
 use orc_host::stream::Stream;
 use orc_terminal::out;
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ impl ProjectLock {
         project: &str,
         request: Result<Stream<bool>>,
     ) -> Result<()> {
-        self.host = acquire(project, request).await?;
+        self.host = Some(acquire(project, request?).await?);
         Ok(())
     }
 
@@ -32,29 +32,23 @@ impl ProjectLock {
         request: Result<Stream<bool>>,
         expiry: LockExpiry,
     ) -> Result<()> {
-        if let Some(mut lock) = acquire(project, request).await? {
-            expiry.0.send_replace(false);
-            self.cluster.spawn(async move {
-                while let Ok(Some(_)) = lock.try_next().await {}
-                expiry.0.send_replace(true);
-            });
-        }
+        let mut lock = acquire(project, request?).await?;
+        expiry.0.send_replace(false);
+        self.cluster.spawn(async move {
+            while let Ok(Some(_)) = lock.try_next().await {}
+            expiry.0.send_replace(true);
+        });
         Ok(())
     }
 }
 
-async fn acquire(project: &str, request: Result<Stream<bool>>) -> Result<Option<Stream<bool>>> {
-    let mut lock = match request {
-        // The daemon of an earlier release has no such lock.
-        Err(error) if error.kind() == Kind::Unsupported => return Ok(None),
-        lock => lock?,
-    };
+async fn acquire(project: &str, mut lock: Stream<bool>) -> Result<Stream<bool>> {
     while lock.try_next().await? == Some(false) {
         out::note(&format!(
             "Waiting for another command on project {project} to finish"
         ));
     }
-    Ok(Some(lock))
+    Ok(lock)
 }
 
 /// Signals that the command has lost the cluster lock.

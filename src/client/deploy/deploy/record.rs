@@ -83,7 +83,7 @@ async fn read_newer(
         return local;
     };
     let shared = match location {
-        Location::Cluster => ignore_unsupported(shared.await),
+        Location::Cluster => shared.await,
         Location::Host => Ok(optional(shared).await.unwrap_or_default()),
     };
     let shared = shared.map(|mut record| {
@@ -101,14 +101,14 @@ async fn read_newer(
     }
 }
 
-/// Like [`read`], but a record that is damaged, or that the daemon cannot provide, is empty.
+/// Like [`read`], but a damaged record is empty.
 pub(crate) async fn read_or_empty(context: &ProjectContext<'_>) -> Result<Record> {
     match read(context).await {
         Err(error) if error.kind() == Kind::Invalid => {
             out::warning(&format!("{error}: rebuilding it from what runs"));
             Ok(Record::default())
         }
-        result => ignore_unsupported(result),
+        result => result,
     }
 }
 
@@ -166,13 +166,8 @@ pub(crate) async fn write(
     }
     let shared = async {
         let json = encode(&mut stored, running, MAX_SHARED_BYTES)?;
-        ignore_unsupported(
-            context
-                .services()
-                .await?
-                .set_shared_history(project, &json)
-                .await,
-        )
+        let cluster = context.services().await?;
+        cluster.set_shared_history(project, &json).await
     };
     match context.target.location() {
         Location::Cluster if node.is_manager => shared.await,
@@ -203,12 +198,4 @@ pub(crate) async fn optional<T>(request: impl Future<Output = Result<T>>) -> Res
             OPTIONAL_TIMEOUT.as_secs()
         ))
     })?
-}
-
-/// For a daemon of an earlier release.
-pub(crate) fn ignore_unsupported<T: Default>(result: Result<T>) -> Result<T> {
-    match result {
-        Err(error) if error.kind() == Kind::Unsupported => Ok(T::default()),
-        result => result,
-    }
 }

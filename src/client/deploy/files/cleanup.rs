@@ -89,11 +89,10 @@ pub async fn collect_garbage(context: &ProjectContext<'_>, is_deleted: bool) {
     {
         return;
     }
-    let report = |result: Result<()>, message: &str| match result {
-        Err(error) if error.kind() != Kind::Unsupported => {
+    let report = |result: Result<()>, message: &str| {
+        if let Err(error) = result {
             out::warning(&format!("{message}: {error}"));
         }
-        _ => {}
     };
     report(
         remove_unused(context, cluster, is_deleted).await,

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use orc_base::{Kind, Result, os};
+use orc_base::{Result, os};
 use orc_compose::model::Project;
 use orc_compose::model::develop::WatchAction;
 use orc_compose::plan::{self, Goal, Up};
@@ -112,14 +112,14 @@ pub(crate) async fn record_locations(context: &ProjectContext<'_>) -> Result<()>
                 };
                 volume.create(&*server.membership, true).await?;
             }
-            Err(error) if error.kind() != Kind::Unsupported || !node.is_empty() => {
+            Err(_) => {
                 out::warning(&format!(
                     "the data of {} stays on node {}",
                     root.display(),
                     server.node_name(node)
                 ));
             }
-            _ => {}
+            Ok(_) => {}
         }
     }
     Ok(())

@@ -13,7 +13,7 @@ use orc_host::swarm::{Availability, NodeState};
 use orc_host::volume::project_files::{PathKind, PathState};
 use orc_swarm::lower::placement::node_matches;
 
-use crate::files::mounts::{services_mounting, writable_roots};
+use crate::files::mounts::services_mounting;
 use crate::files::names;
 use crate::files::server::ServerState;
 
@@ -185,26 +185,6 @@ pub(super) async fn data_node(
         )));
     }
     Ok(found.into_keys().next())
-}
-
-/// Pins services to the node that holds their writable directories. Used while older nodes rule out volumes.
-pub(super) fn pin_writers(server: &ServerState, project: &mut Project) {
-    for root in writable_roots(project, BTreeSet::new()) {
-        let [node] = &Vec::from_iter(server.binding_nodes(&root))[..] else {
-            continue;
-        };
-        let pinned = services_mounting(project, &root)
-            .into_iter()
-            .filter(|user| !needs_several_nodes(user));
-        let names = Vec::from_iter(pinned.map(|user| user.name.clone()));
-        for service in project
-            .services
-            .values_mut()
-            .filter(|service| names.contains(&service.name))
-        {
-            pin(service, server.node_name(node));
-        }
-    }
 }
 
 /// Adds a constraint to one node and returns it, unless the service already has it.

@@ -11,19 +11,14 @@ use orc_compose::model::Project;
 use orc_compose::plan::Up;
 use orc_compose::record::data::{Inventory, overlaps};
 use orc_compose::stack::sidecars::with_sidecars;
-use orc_host::container::Mount;
-use orc_host::swarm::volumes::local_volume;
-use orc_host::volume::project_files::{
-    DIRECTORY_LABEL, PathKind, PathState, is_cluster_image, is_project_volume, mounted_image,
-};
-use orc_terminal::out;
+use orc_host::volume::project_files::{DIRECTORY_LABEL, PathKind, PathState};
 
 use crate::connection::Connection;
 use crate::files::mounts::{self, MountSource, Replacement, Replacements};
 use crate::files::names::with_location;
 use crate::files::server::{Options, ServerState};
 use crate::files::transfer::{Transfer, fingerprint};
-use crate::files::{names, placement, recorded, secrets};
+use crate::files::{names, recorded, secrets};
 use crate::target::location::Location;
 
 /// Writable files with these extensions are data, which a local change never replaces.
@@ -85,10 +80,6 @@ pub async fn prepare(
             .iter()
             .any(|name| names::is_project_volume(project, name))
     {
-        return Ok(Transfer::default());
-    }
-    if !is_supported(&server).await? {
-        placement::pin_writers(&server, project);
         return Ok(Transfer::default());
     }
     let secret_roots = if is_in_place {
@@ -177,27 +168,6 @@ fn is_recorded(project: &Project, path: &Path) -> bool {
         own.map(|(_, mount)| service.sent.contains_key(&mount.target))
     });
     mounts.reduce(|all, one| all && one) == Some(true)
-}
-
-/// With a daemon older than 0.3.0, bind sources remain paths on the node. That is an error if deployed
-/// services already use sent files.
-async fn is_supported(server: &ServerState) -> Result<bool> {
-    let error = match placement::nodes_with_path(server, Path::new("/")).await {
-        Err(error) if error.kind() == Kind::Unsupported => error,
-        // Only a search for existing data needs a response from every node.
-        _ => return Ok(true),
-    };
-    let is_sent = |mount: &Mount| {
-        local_volume(mount).is_some_and(is_project_volume)
-            || mounted_image(mount).is_some_and(is_cluster_image)
-    };
-    if server.deployed_mounts().any(is_sent) {
-        return Err(error.within("project files need orc 0.3.0 on every node"));
-    }
-    out::warning(
-        "project files are not sent, because the server or a node runs a release before 0.3.0: bind sources are paths on that host until you upgrade it",
-    );
-    Ok(false)
 }
 
 struct Planner<'a> {

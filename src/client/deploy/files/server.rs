@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use orc_base::{Context, Kind, Result, os};
+use orc_base::{Context, Result, os};
 use orc_compose::model::Project;
 use orc_compose::state::deployed::Deployed;
 use orc_docker_api::sources::is_in_checkout;
@@ -61,18 +61,9 @@ pub(crate) async fn shares_directory(
         .metadata()
         .ok()
         .and_then(|found| os::file_id(&found));
-    Ok(
-        match connection
-            .storage()
-            .await?
-            .directory_identity(&project.working_dir)
-            .await
-        {
-            // Release 0.1.0 had no remote clients.
-            Err(error) if error.kind() == Kind::Unsupported => true,
-            server_identity => client_identity.is_some() && server_identity? == client_identity,
-        },
-    )
+    let storage = connection.storage().await?;
+    let server_identity = storage.directory_identity(&project.working_dir).await;
+    Ok(client_identity.is_some() && server_identity? == client_identity)
 }
 
 impl ServerState {
@@ -106,10 +97,7 @@ impl ServerState {
             server.nodes = membership.nodes().await?;
             let deployed = Deployed::read(&*membership.services().await?, &project.name).await?;
             (server.services, server.tasks) = (deployed.services, deployed.tasks);
-            server.cluster_volumes = match membership.volume_copies().await {
-                Err(error) if error.kind() == Kind::Unsupported => Vec::new(),
-                copies => copies?,
-            };
+            server.cluster_volumes = membership.volume_copies().await?;
             server.cluster_volumes.sort_by_key(|copy| copy.state);
         }
         Ok(server)

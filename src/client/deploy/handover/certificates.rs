@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use orc_apply::connect;
-use orc_base::{Kind, Result};
+use orc_base::Result;
 use orc_compose::model::Project;
 use orc_host::ingress::CertificateHandover;
 use orc_host::ingress::settings::{RouteSettings, Tls};
@@ -38,18 +38,11 @@ pub(super) async fn copy(to: &ProjectContext<'_>) -> Result<()> {
     };
     let to_cluster = to.target.location() == Location::Cluster;
     let request = CertificateHandover { hosts, to_cluster };
-    match ingress
-        .copy_certificates(to.project.name.as_str(), &request)
-        .await
-    {
-        Err(error) if error.kind() == Kind::Unsupported => {
-            out::warning(&format!(
-                "certificates and ACME settings are not moved: {error}"
-            ));
-            Ok(())
-        }
-        result => result.map(|keys| note_adopted(&keys, to_cluster)),
-    }
+    let keys = ingress
+        .copy_certificates(&to.project.name, &request)
+        .await?;
+    note_adopted(&keys, to_cluster);
+    Ok(())
 }
 
 /// A rollback keeps the settings, because another project may depend on them by then.

@@ -83,7 +83,7 @@ pub(crate) async fn clear(context: &ProjectContext<'_>) -> Result<()> {
     if context.connection.is_scoped() {
         return Ok(());
     }
-    crate::deploy::record::ignore_unsupported(write(context, None).await)
+    write(context, None).await
 }
 
 #[cfg(test)]

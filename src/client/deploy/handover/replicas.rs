@@ -5,7 +5,7 @@
 //! that mapping from before the old ones are removed until the new ones exist, and every plan consults it.
 //! The cluster has a copy, so that another manager can finish the handover.
 
-use orc_base::{Context, Kind, Result};
+use orc_base::{Context, Result};
 use orc_compose::state::replicas::Replicas;
 use serde_json::{Value, json};
 
@@ -15,17 +15,15 @@ const REPLICAS: &str = "replicas";
 /// See [`super::docker`]. The cluster has no copy of this member.
 pub(super) const DOCKER: &str = "docker";
 
-/// Empty if there is no journal, or if the daemon does not support one.
+/// Empty if there is no journal.
 pub(crate) async fn read(connection: &dyn Connection, project: &str) -> Result<Replicas> {
     let (Ok(name), false) = (project.parse(), connection.is_scoped()) else {
         return Ok(Replicas::new());
     };
-    match connection.storage().await?.handover(&name).await {
-        Err(error) if error.kind() == Kind::Unsupported => Ok(Replicas::new()),
-        stored => stored
-            .and_then(decode)
-            .context(|| format!("read the handover journal of project {project}")),
-    }
+    let stored = connection.storage().await?.handover(&name).await;
+    stored
+        .and_then(decode)
+        .context(|| format!("read the handover journal of project {project}"))
 }
 
 fn decode(mut stored: Value) -> Result<Replicas> {
@@ -35,7 +33,6 @@ fn decode(mut stored: Value) -> Result<Replicas> {
     Ok(replicas.transpose()?.unwrap_or_default())
 }
 
-/// Fails with `Unsupported` on a daemon older than 0.3.0.
 pub(crate) async fn write(
     connection: &dyn Connection,
     project: &str,
@@ -78,17 +75,8 @@ fn copy_name(project: &str) -> String {
 
 /// Takes over the journal of a handover that another manager began. The caller holds the cluster's lock.
 pub(crate) async fn resume(connection: &dyn Connection, project: &str) -> Result<()> {
-    let copy = match connection
-        .membership()
-        .await?
-        .services()
-        .await?
-        .shared_history(&copy_name(project))
-        .await
-    {
-        Err(error) if error.kind() == Kind::Unsupported => return Ok(()),
-        copy => decode(copy?)?,
-    };
+    let cluster = connection.membership().await?.services().await?;
+    let copy = decode(cluster.shared_history(&copy_name(project)).await?)?;
     if !copy.is_empty() && read(connection, project).await?.is_empty() {
         write(connection, project, &copy).await?;
     }

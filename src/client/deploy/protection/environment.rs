@@ -22,7 +22,7 @@ use crate::deploy::{options, record};
 async fn read(context: &ProjectContext<'_>) -> Result<Record> {
     match record::read(context).await {
         Err(error) if error.kind() == Kind::Invalid => Ok(Record::default()),
-        result => record::ignore_unsupported(result),
+        result => result,
     }
 }
 

@@ -170,15 +170,13 @@ pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
     }
 }
 
-/// `None` also for a daemon or a connection that has no backups.
+/// `None` also for a connection that has no backups.
 async fn stored_policy(context: &ProjectContext<'_>) -> Result<Option<Policy>> {
-    if context.connection.is_scoped() {
+    if !context.connection.has_operations() || context.connection.is_scoped() {
         return Ok(None);
     }
     let subject = Scope::project_subject(&context.project.name);
-    record::ignore_unsupported(
-        async { context.connection.backups().await?.policy(&subject).await }.await,
-    )
+    context.connection.backups().await?.policy(&subject).await
 }
 
 /// What `up` registers with the daemon.
@@ -218,7 +216,7 @@ impl Protection {
                 .await?
                 .probe(policy.clone())
                 .await;
-            out::warnings(&record::ignore_unsupported(probed).context(|| BACKUP)?);
+            out::warnings(&probed.context(|| BACKUP)?);
             warn_if_paused(context, &policy).await?;
             warn_about_paths(project, &settings);
             this.policy = Some(policy);

@@ -26,7 +26,7 @@ use orc_terminal::{out, prompt};
 use crate::connection::Connection;
 use crate::data::outdated::OVERRIDE_HINT;
 use crate::data::standby::{belongs_to, stranded};
-use crate::deploy::record::{ignore_unsupported, optional};
+use crate::deploy::record::optional;
 use crate::protection::{anonymous, loss};
 use crate::scoped::check::require_socket;
 use crate::target::location::is_manager;
@@ -176,7 +176,7 @@ impl Takeover<'_> {
                 .values()
                 .map(|volume| volume.name.clone()),
         );
-        ignore_unsupported(membership.take_over(&names).await)
+        membership.take_over(&names).await
     }
 
     /// Fails unless the worker has lost its only manager.

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use orc_base::{Context, Error, Kind, Result, server};
+use orc_base::{Context, Error, Result, server};
 use orc_docker_api::Client;
 use orc_docker_api::forward::{Destination, Ports, PublishedPort, splice};
 use orc_terminal::{escape, out};
@@ -49,12 +49,7 @@ pub async fn run(
         tasks: JoinSet::new(),
         printed: BTreeSet::new(),
     };
-    forwarder.update().await.map_err(|error| match error.kind() {
-        Kind::Unsupported => Error::unsupported(
-            "the daemon is too old for `compose forward`: upgrade orc on its host, and run `orc daemon restart` there",
-        ),
-        _ => error,
-    })?;
+    forwarder.update().await?;
     if forwarder.listeners.is_empty() {
         let subject = match services {
             [] => format!("project {project}"),

@@ -93,13 +93,6 @@ impl ClusterPort {
         let body: Value = body
             .and_then(|body| serde_json::from_slice(&body.to_bytes()).ok())
             .unwrap_or_default();
-        if matches!(code, StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
-            && body["details"]["name"].is_null()
-        {
-            return Err(Error::unsupported(
-                "deploying with a kubeconfig needs a manager of orc 0.3.0 or later",
-            ));
-        }
         Err(Status::from_json(&body, code.as_u16()).into())
     }
 }

@@ -9,12 +9,11 @@ use orc_terminal::{escape, out};
 use tokio::time::Instant;
 
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::record::ignore_unsupported;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// For a restart of the daemon or an election, after which the run goes on.
 const OUTAGE_LIMIT: Duration = Duration::from_mins(2);
-/// A run that stays queued has no daemon, as under a leader of an earlier release.
+/// A run that stays queued has no daemon.
 const QUEUE_LIMIT: Duration = Duration::from_hours(2);
 
 /// Gives a run's log to `output` as it grows, and returns the finished run.
@@ -80,19 +79,15 @@ pub async fn run(
 pub(crate) async fn find(
     context: &ProjectContext<'_>,
 ) -> Result<Option<(Arc<dyn Sources>, Source)>> {
-    if context.options.dry_run || context.is_source_run || context.connection.is_scoped() {
+    let connection = context.connection;
+    let is_reachable = connection.has_operations() && !connection.is_scoped();
+    if context.options.dry_run || context.is_source_run || !is_reachable {
         return Ok(None);
     }
-    let found = async {
-        let sources = context.connection.sources().await?;
-        let source = sources
-            .list()
-            .await?
-            .into_iter()
-            .find(|source| source.project == context.project.name);
-        Ok(source.map(|source| (sources, source)))
-    };
-    ignore_unsupported(found.await)
+    let sources = connection.sources().await?;
+    let mut all = sources.list().await?.into_iter();
+    let source = all.find(|source| source.project == context.project.name);
+    Ok(source.map(|source| (sources, source)))
 }
 
 /// Keeps the next commit from undoing `command`.

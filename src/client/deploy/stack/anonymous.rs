@@ -135,11 +135,7 @@ pub(crate) async fn amend_plan(
         }
     }
     if removes_volumes && !deployed.services.is_empty() {
-        match membership.volume_copies().await {
-            // Release 0.1.0 removes them with their tasks.
-            Err(error) if error.kind() == Kind::Unsupported => {}
-            copies => volumes::remove_replaced(plan, deployed, &copies?),
-        }
+        volumes::remove_replaced(plan, deployed, &membership.volume_copies().await?);
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use orc_apply::connect;
-use orc_base::{Error, Result};
+use orc_base::Result;
 use orc_compose::converge::NoopObserver;
 use orc_compose::plan::{Build, Goal, Up};
 use orc_compose::stack::contents::read_all;
@@ -81,7 +81,7 @@ pub async fn deploy_stack(
         let usages = writers::on_cluster(context, &up, &stack.services, &before, transfer);
         stack.usages = Box::pin(usages).await?;
     }
-    provision(context, request, &mut stack, &before.services).await?;
+    provision(context, request, &mut stack).await?;
     execute(
         connection,
         name,
@@ -146,15 +146,6 @@ pub(super) async fn desired_stack(
     };
     let mut stack = lower(project, inputs)?;
     super::check::validate_services(project, &stack)?;
-    // Both earlier releases report this version, and would run the job once, immediately.
-    if let Some(spec) = stack.services.iter().find(|spec| spec.is_scheduled())
-        && host.info().await?.version == "0.1.0"
-    {
-        return Err(Error::unsupported(format!(
-            "{}: x-orc-schedule needs managers of orc 0.3.0 or later",
-            spec.name
-        )));
-    }
     for spec in &mut stack.services {
         spec.inherit_image_healthchecks(&**host).await;
     }
@@ -212,7 +203,6 @@ pub(super) async fn provision(
     context: &ProjectContext<'_>,
     request: &DeployRequest,
     stack: &mut Stack,
-    running: &[Service],
 ) -> Result<()> {
     let membership = context.connection.membership().await?;
     if context.connection.is_scoped() {
@@ -230,15 +220,8 @@ pub(super) async fn provision(
                 .map_err(|error| refusal::explain(context.project, &all.services, error))?
                 .warnings,
         );
-    } else if volumes::prepare(&*membership, &stack.services, request.allow_empty_volumes).await?
-        && let LocalState::Active(local_node) = membership.state().await?
-    {
-        pins::pin_unconstrained(
-            &mut stack.services,
-            running,
-            &membership.nodes().await?,
-            &local_node.name,
-        );
+    } else {
+        volumes::prepare(&*membership, &stack.services, request.allow_empty_volumes).await?;
     }
     add_credentials(context, request.registry_auth, &mut stack.services).await
 }

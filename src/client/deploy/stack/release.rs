@@ -246,13 +246,6 @@ pub(crate) async fn prepare(
     if up.recreate != Recreate::Force {
         keep_unchanged(context, &request, &mut stack, &deployed).await?;
     }
-    if has_cluster(context).await? {
-        check::check_node_versions(
-            &project,
-            &mut stack,
-            &context.connection.membership().await?.nodes().await?,
-        )?;
-    }
     anonymous::assign_all(
         context,
         up,
@@ -289,7 +282,7 @@ pub(crate) async fn prepare(
             .await?;
         }
         volumes::reserve_for_disabled(context, &stack.services).await;
-        deployment::provision(context, &request, &mut stack, &deployed.services).await?;
+        deployment::provision(context, &request, &mut stack).await?;
     }
     Ok((project, stack, deployed))
 }

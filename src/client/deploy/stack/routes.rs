@@ -125,11 +125,9 @@ pub(super) async fn wait(
     }
 }
 
-/// Managers before 0.4.0 report no digests, so any route of the service counts there.
 fn is_served(routes: &[RouteStatus], name: &NamespacedName, wanted: &BTreeSet<String>) -> bool {
-    let own = || routes.iter().filter(|route| belongs_to(route, name));
-    let served: BTreeSet<String> = own().flat_map(|route| route.digests.clone()).collect();
-    served == *wanted || served.is_empty() && own().next().is_some()
+    let own = routes.iter().filter(|route| belongs_to(route, name));
+    BTreeSet::from_iter(own.flat_map(|route| route.digests.clone())) == *wanted
 }
 
 #[test]
@@ -144,7 +142,7 @@ fn exactly_the_deployed_settings_must_be_served() {
         ("web", "", false),
         ("gone", "", true),
         ("new", "a", false),
-        ("of-older-leader", "a", true),
+        ("of-older-leader", "a", false),
     ] {
         let name = NamespacedName {
             namespace: "shop".into(),

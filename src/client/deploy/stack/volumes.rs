@@ -17,13 +17,12 @@ use orc_terminal::out;
 
 use crate::files::transfer::move_volume;
 
-/// Assigns the services' volumes to nodes and prints any warnings. Returns whether the scheduler needs
-/// constraints to keep services with their data.
+/// Assigns the services' volumes to nodes and prints any warnings.
 pub async fn prepare(
     membership: &dyn Membership,
     services: &[ServiceSpec],
     allow_empty: bool,
-) -> Result<bool> {
+) -> Result<()> {
     let request = PrepareRequest {
         services: services
             .iter()
@@ -35,37 +34,19 @@ pub async fn prepare(
         allow_empty,
     };
     if request.services.is_empty() {
-        return Ok(false);
+        return Ok(());
     }
-    let prepared = membership.volumes().await?.prepare_volumes(&request).await;
-    let is_outdated = prepared.as_ref().map_or_else(
-        |error| error.kind() == Kind::Unsupported,
-        |prepared| !prepared.adopted,
-    );
-    if is_outdated && let Some(spec) = services.iter().find(|spec| has_adopted_volumes(spec)) {
-        return Err(Error::unsupported(format!(
-            "service {}: a manager is too old to keep its anonymous volumes: upgrade each one, and run `orc daemon restart`",
-            spec.name
-        )));
-    }
-    match prepared {
-        // The running daemon is of the previous release.
-        Err(error) if error.kind() == Kind::Unsupported && !request.allow_empty => Ok(true),
-        Err(error) => Err(error),
-        Ok(prepared) => {
-            out::warnings(&prepared.warnings);
-            for (volume, node) in prepared
-                .moves
-                .iter()
-                .filter(|_| !allow_empty && !prepared.warnings.is_empty())
-            {
-                out::note(&format!(
-                    "To take the data along while its node is up, run `orc volume move {volume} {node}`"
-                ));
-            }
-            Ok(prepared.needs_constraints)
+    let cluster = membership.volumes().await?;
+    let prepared = cluster.prepare_volumes(&request).await?;
+    out::warnings(&prepared.warnings);
+    if !allow_empty && !prepared.warnings.is_empty() {
+        for (volume, node) in &prepared.moves {
+            out::note(&format!(
+                "To take the data along while its node is up, run `orc volume move {volume} {node}`"
+            ));
         }
     }
+    Ok(())
 }
 
 /// Puts new volumes on one node if a service that is not being deployed mounts them together, such as a backup job in
@@ -227,15 +208,8 @@ fn has_adopted_volumes(spec: &ServiceSpec) -> bool {
 /// Removes a project's volumes from all nodes. The error lists those that could not be removed.
 pub async fn remove(membership: &dyn Membership, project: &Project, options: &Down) -> Result<()> {
     let cluster = membership.volumes().await?;
-    let all = match cluster.cluster_volumes().await {
-        Err(error) if error.kind() == Kind::Unsupported => {
-            out::warning(&format!("volumes on other nodes are not removed: {error}"));
-            return Ok(());
-        }
-        copies => copies?,
-    };
     let mut copies = Vec::new();
-    for copy in all {
+    for copy in cluster.cluster_volumes().await? {
         if is_removed_by_down(project, options, &copy)? {
             copies.push(copy);
         }

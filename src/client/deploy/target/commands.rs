@@ -282,13 +282,6 @@ pub async fn down(
         ))
         .into());
     }
-    // Scripts for releases 0.1.0 and 0.2.0 use the flag to remove a project wherever it runs.
-    if requested == Some(Location::Cluster)
-        && location::is_manager(context.connection).await?
-        && context.runs_on_other_target().await?
-    {
-        context.target = implementation(Location::Host);
-    }
     let _lock = context.lock().await?;
     let named = options.services.clone();
     if named.is_empty()
@@ -307,7 +300,7 @@ pub async fn down(
         state.forget(&context, &options);
         state.try_save(&context).await
     };
-    if let Err(error) = record::ignore_unsupported(remembered.await) {
+    if let Err(error) = remembered.await {
         out::warning(&format!(
             "the location of the project's data was not saved: {error}"
         ));

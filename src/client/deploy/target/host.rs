@@ -34,22 +34,6 @@ use crate::watch::switch::WatchSwitch;
 
 pub(super) struct HostTarget;
 
-async fn check_identities(context: &ProjectContext<'_>) -> Result<()> {
-    // Both earlier releases report this version, and ignore the label.
-    if context
-        .project
-        .services
-        .values()
-        .any(|service| service.identity_label().is_some())
-        && context.host.info().await?.version == "0.1.0"
-    {
-        return Err(orc_base::Error::unsupported(
-            "x-orc-identity needs a daemon of orc 0.3.0 or later",
-        ));
-    }
-    Ok(())
-}
-
 #[async_trait(?Send)]
 impl Target for HostTarget {
     fn location(&self) -> Location {
@@ -85,7 +69,6 @@ impl Target for HostTarget {
         let (Goal::Up(up) | Goal::RunProviders(up)) = goal else {
             return plan::plan(context.project, observed, goal);
         };
-        check_identities(context).await?;
         let (project, transfer) = files::prepare_for_host(context, up, observed, false).await?;
         let mut plan = plan::plan(&project, &transfer.complete(observed), goal)?;
         plan.warnings.extend(transfer.warnings);
@@ -208,7 +191,6 @@ impl AttachTarget for HostTarget {
         detach: bool,
         quiet_pull: bool,
     ) -> Outcome {
-        check_identities(context).await?;
         one_off::run(context, service, &options, detach, quiet_pull).await
     }
 }

@@ -1,6 +1,6 @@
 //! Finds out whether a project runs on the host or on its cluster.
 
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Result};
 use orc_compose::model::Project;
 pub use orc_compose::record::Location;
 use orc_compose::stack::objects::stack_of;
@@ -36,13 +36,10 @@ pub async fn is_manager(connection: &dyn Connection) -> Result<bool> {
 
 /// This daemon's node, if it is active in a cluster.
 pub(crate) async fn local_node(connection: &dyn Connection) -> Result<Option<LocalNode>> {
-    match connection.membership().await?.state().await {
-        Ok(LocalState::Active(node)) => Ok(Some(node)),
-        Ok(_) => Ok(None),
-        // Another engine, such as dockerd.
-        Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => Ok(None),
-        Err(error) => Err(error),
-    }
+    Ok(match connection.membership().await?.state().await? {
+        LocalState::Active(node) => Some(node),
+        _ => None,
+    })
 }
 
 /// Looks for a project on the host and on the cluster.
@@ -98,10 +95,7 @@ async fn has_cluster_leftovers(connection: &dyn Connection, project: &str) -> Re
     {
         return Ok(true);
     }
-    let mut copies = match membership.volume_copies().await {
-        Err(error) if error.kind() == Kind::Unsupported => return Ok(false),
-        copies => copies?,
-    };
+    let mut copies = membership.volume_copies().await?;
     let (local_name, inherited) = (
         active_node(connection).await?.name,
         replicas::read(connection, project).await?,

@@ -274,10 +274,8 @@ impl<'a> Executor<'a> {
                 if self.mode != Mode::Json {
                     return Ok(get(name).unwrap_or(Value::Missing));
                 }
-                // Release 0.1.0 accepted `.ID` together with the JSON's other spellings.
-                let found = get(name).or_else(|| get("Id").filter(|_| name == "ID"));
                 let keys = entries.iter().flat_map(|entries| entries.keys());
-                found.ok_or_else(|| unknown_field(name, keys.map(String::as_str)))
+                get(name).ok_or_else(|| unknown_field(name, keys.map(String::as_str)))
             }
             (Value::Missing, []) if self.mode != Mode::Json => Ok(Value::Missing),
             _ => Err(functions::type_error(

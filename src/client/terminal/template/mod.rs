@@ -131,8 +131,10 @@ mod tests {
     }
 
     #[test]
-    fn id_has_both_spellings_in_the_json() {
-        assert_eq!(render("{{.ID}} {{.HostConfig.NanoCpus}}").unwrap(), "abc 5");
+    fn a_template_uses_the_go_names_or_the_json_names() {
+        assert_eq!(render("{{.ID}} {{.HostConfig.NanoCPUs}}").unwrap(), "abc 5");
+        assert_eq!(render("{{.Id}} {{.HostConfig.NanoCpus}}").unwrap(), "abc 5");
+        assert!(render("{{.ID}} {{.HostConfig.NanoCpus}}").is_err());
     }
 
     #[test]

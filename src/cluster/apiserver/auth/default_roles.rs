@@ -115,7 +115,7 @@ fn non_resource_rule(verbs: &str, urls: &str) -> Rule {
 }
 
 /// The read access that every service account had in its own namespace before RBAC.
-pub(crate) fn legacy_rules() -> Vec<Rule> {
+fn legacy_rules() -> Vec<Rule> {
     rules(&[
         (
             READ,

@@ -5,7 +5,7 @@ use orc_kube::user::User;
 use orc_kube::{ListOptions, Object, Objects, Reason, Result, Scope, Target};
 
 use crate::auth::decision::Attributes;
-use crate::auth::default_roles::{self, CLUSTER_ADMIN, OWN_NAMESPACE};
+use crate::auth::default_roles::OWN_NAMESPACE;
 use crate::auth::policy_rule::Rule;
 
 /// Reads roles and bindings.
@@ -59,15 +59,6 @@ impl<'o> Policy<'o> {
                     .iter()
                     .flat_map(Rule::from_role),
             );
-        }
-        // During an upgrade, a leader running the previous release has not yet created the legacy binding.
-        if is_own_namespace
-            && self
-                .get(&Target::new(&CLUSTER_ROLE, "", CLUSTER_ADMIN))
-                .await?
-                .is_none()
-        {
-            rules.extend(default_roles::legacy_rules());
         }
         Ok(rules)
     }

@@ -84,13 +84,7 @@ impl NodeClient {
 
     /// Reads a path of a node's kubelet API.
     pub async fn kubelet(&self, node: &str, path: String) -> Result<String> {
-        // Earlier releases know only the first request.
-        let request = if path == "metrics" {
-            Request::Metrics
-        } else {
-            Request::Kubelet { path }
-        };
-        let chunks = self.stream(node, &request).await?;
+        let chunks = self.stream(node, &Request::Kubelet { path }).await?;
         let chunks: Vec<Bytes> = chunks.try_collect().await?;
         Ok(String::from_utf8_lossy(&chunks.concat()).into_owned())
     }

@@ -103,6 +103,7 @@ enum Request {
         name: String,
     },
     References,
+    /// Only the previous release sends this, for the path `metrics`.
     #[serde(rename = "Figures")]
     Metrics,
     Kubelet {

@@ -220,9 +220,7 @@ impl Request<'_> {
         let (deleted, warnings) = objects
             .delete_with_warnings(&self.target(), &options)
             .await?;
-        // The agents of earlier releases take any terminating object for one that still exists.
         let returns_object = !self.kind.custom
-            && self.call.user.node().is_none()
             && RETURNS_DELETED
                 .split(' ')
                 .any(|name| name == self.kind.kind);

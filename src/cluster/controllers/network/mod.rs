@@ -107,19 +107,9 @@ impl NetworkWatcher {
         };
         if !is_watched(&self.informers, &NETWORK_POLICY) {
             let on_object = |kind, object| tracker.apply(CacheUpdate::Upsert(kind, object));
-            match self
-                .informers
+            self.informers
                 .add(objects, WatchSpec::all(&NETWORK_POLICY), on_object)
-                .await
-            {
-                // A manager running an earlier release does not serve NetworkPolicies.
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        orc_base::Kind::NotFound | orc_base::Kind::Denied
-                    ) => {}
-                added => added?,
-            }
+                .await?;
         }
         if tracker.cache.network_policies.all().next().is_none() {
             self.informers

@@ -1,5 +1,5 @@
 //! The role bindings `orc:USER:ROLE`. All credentials with the same user and role are subjects of one binding, so
-//! deleting that ends the access of all, as scripts for earlier releases expect.
+//! deleting that ends the access of all.
 
 use orc_base::{Error, Result};
 use serde_json::json;

@@ -100,7 +100,7 @@ pub async fn list(objects: &dyn Objects, now: Time) -> Result<Vec<(Credential, S
     Ok(all.into_iter().map(with_state).collect())
 }
 
-/// Idempotent. Managers of earlier releases know only the binding, so the subject is removed there too.
+/// Idempotent. The subject also leaves its binding.
 pub async fn revoke(objects: &dyn Objects, credential: &Credential, now: Time) -> Result<()> {
     mark(objects, credential, &REVOKED, now).await?;
     unbind(objects, credential)

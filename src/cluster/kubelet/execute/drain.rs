@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use orc_base::{Kind, Result};
+use orc_base::Result;
 use orc_kube::kinds::ENDPOINT_SLICE;
 use orc_kube::withdrawal::{MAX_DRAIN_TIME, Withdrawal};
 use orc_kube::{LabelSelector, ListOptions, Object, Scope};
@@ -95,12 +95,8 @@ async fn wait_for_nodes(ctx: &OperationContext, desired: &DesiredPod) -> bool {
     }
 }
 
-/// Returns at once if the managers run an earlier release.
 async fn confirm(ctx: &OperationContext, withdrawal: &Withdrawal) {
     while let Err(error) = ctx.shared.deps.peers.confirm_withdrawal(withdrawal).await {
-        if error.kind() == Kind::Unsupported {
-            return;
-        }
         tracing::debug!(%error, "failed to confirm the pod's withdrawal");
         sleep(RECHECK_INTERVAL).await;
     }

@@ -245,7 +245,7 @@ async fn pull_from_sources(deps: &AgentDeps, request: &PullRequest) -> Result<Pu
 }
 
 /// Follows the referrals of `holder`. Returns the last node that has the image, or `None` if `holder` does not
-/// answer, as a node of an earlier release.
+/// answer.
 async fn follow_referrals(deps: &AgentDeps, holder: &str, name: &str) -> Option<String> {
     let (mut last, mut next) = (None, Some(holder.to_owned()));
     for _ in 0..MAX_REFERRALS {

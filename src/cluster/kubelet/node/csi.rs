@@ -63,13 +63,7 @@ async fn report(shared: &Shared, plugins: &[NodePlugin]) -> Result<()> {
     );
     let target = Target::new(&CSI_NODE, "", name);
     let current = match objects.get(&target, "").await {
-        // Managers before 0.3.0 forbid the request.
-        Err(status)
-            if matches!(status.reason(), Reason::NotFound | Reason::Forbidden)
-                && plugins.is_empty() =>
-        {
-            return Ok(());
-        }
+        Err(status) if status.reason() == Reason::NotFound && plugins.is_empty() => return Ok(()),
         Err(status) if status.reason() == Reason::NotFound => None,
         found => Some(found?.to::<CSINode>()?),
     };

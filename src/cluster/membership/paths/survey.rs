@@ -1,5 +1,4 @@
-//! The leader's rounds of connectivity probes. Nodes that run an earlier release are probed, but do not probe
-//! others.
+//! The leader's rounds of connectivity probes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Collects the nodes' confirmations on a manager.
 //!
 //! Each node has one connection, which is open only while pods stop, and one query at a time, which covers all
-//! pods that wait for that node. Nobody waits for a node that is down, is stalled or runs an earlier release.
+//! pods that wait for that node. Nobody waits for a node that is down or stalled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orc_apiserver::node_rpc::ProgressQuery;
 use orc_base::task::Tasks;
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Result};
 use orc_kube::kinds::NODE;
 use orc_kube::withdrawal::{MAX_DRAIN_TIME, Progress, Withdrawal};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
@@ -183,10 +183,6 @@ async fn serve(
             }
             Ok(progress) => {
                 waiters.retain(|waiter| !progress.confirms(&waiter.withdrawal));
-                None
-            }
-            Err(error) if error.kind() == Kind::Unsupported => {
-                waiters.clear();
                 None
             }
             Err(error) => Some(error),

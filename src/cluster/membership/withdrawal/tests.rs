@@ -47,7 +47,6 @@ impl Nodes for Cluster {
 
     async fn connect(&self, node: &str) -> Result<Box<dyn ProgressQuery>> {
         match node {
-            "old" => return Err(Error::unsupported("unknown request")),
             "refusing" => return Err(Error::unavailable("connection refused")),
             "silent" => pending::<()>().await,
             _ => {}
@@ -114,7 +113,6 @@ async fn a_faulty_node_delays_only_the_first_stop() {
         sleep(Duration::from_secs(100)).await;
         assert!(wait(&collector, 2).await < RECHECK_INTERVAL * 2, "{node}");
     }
-    assert_eq!(wait(&start("old").1, 1).await, Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,12 +143,12 @@ async fn any_manager_will_do() {
     let fails = |kind: Kind| ready(Err::<String, _>(Error::new(kind, "failed"))).boxed();
     let responds = ready(Ok("m3".to_owned())).boxed();
     let started = Instant::now();
-    let managers = vec![fails(Kind::Unsupported), pending().boxed(), responds];
+    let managers = vec![fails(Kind::Timeout), pending().boxed(), responds];
     assert_eq!(first_success(managers).await.unwrap(), "m3");
     assert_eq!(started.elapsed().as_secs(), HEDGE_DELAY.as_secs());
-    let managers = vec![fails(Kind::Unsupported), fails(Kind::Unavailable)];
+    let managers = vec![fails(Kind::Timeout), fails(Kind::Unavailable)];
     assert_eq!(
         first_success(managers).await.unwrap_err().kind(),
-        Kind::Unsupported
+        Kind::Unavailable
     );
 }

@@ -30,9 +30,6 @@ pub struct Inventory {
     /// Whether some volumes did not fit into the annotation.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     truncated: bool,
-    /// Whether the leader wrote the report, because the node runs a release that does not report volumes.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub polled: bool,
     /// Whether the report comes from a backup, and the node has not reported since.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
@@ -90,33 +87,12 @@ impl Inventory {
     }
 }
 
-/// Whether a node runs a release without cluster volumes. A current release reports its volumes before its
-/// first status.
-pub fn is_outdated(node: &Node) -> bool {
-    let has_status = node
-        .status
-        .as_ref()
-        .is_some_and(|status| status.node_info.is_some());
-    ANNOTATION
-        .get(node)
-        .is_ok_and(|report| report.map_or(has_status, |inventory| inventory.polled))
-}
-
 /// Whether a node has not reported since a restore, and so may have any volume.
 pub fn is_unconfirmed(node: &Node) -> bool {
     // A substring search avoids parsing every node's inventory for each new volume.
     node.annotations()
         .get(ANNOTATION.name)
         .is_some_and(|text| text.contains("\"restored\":true"))
-}
-
-/// Whether a node runs 0.1.0 or 0.2.0, which report the same version.
-pub fn predates_0_3(node: &Node) -> bool {
-    let info = node
-        .status
-        .as_ref()
-        .and_then(|status| status.node_info.as_ref());
-    info.is_some_and(|info| info.container_runtime_version == "orc://0.1.0")
 }
 
 /// The Compose project or stack named in a volume's labels.

@@ -455,7 +455,7 @@ impl RaftStore {
                 // unless this member lags.
                 let mut applied = self.0.state_machine.applied();
                 let reached = applied.wait_for(|applied| *applied >= index);
-                let _ = tokio::time::timeout(self.0.options.timing.lease, reached).await;
+                drop(tokio::time::timeout(self.0.options.timing.lease, reached).await);
                 Ok(outcome)
             }
             _ => Err(unexpected_response()),

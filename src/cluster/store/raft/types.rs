@@ -68,7 +68,7 @@ impl Command {
             .map_err(|error| Error::internal(format!("encode raft proposal: {error}")))
     }
 
-    /// The same proposal followed by a tag. Release 0.1.0 ignores what follows a proposal.
+    /// The same proposal followed by a tag. The entries that release 0.1.0 stored have none.
     pub(crate) fn tagged(&self, tag: Tag) -> Self {
         Self(
             [&self.0[..], &tag.request, &tag.term.to_le_bytes()]

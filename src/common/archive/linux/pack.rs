@@ -107,7 +107,7 @@ pub fn listed_files(
 fn add_file(
     builder: &mut ArchiveBuilder<'_>,
     file: &NamedPath,
-    accept: &dyn Fn(Option<&Metadata>) -> Result<bool>,
+    accept: &dyn Fn(&Metadata) -> bool,
 ) -> Result<()> {
     let (Some(parent), Some(name)) = (file.path.parent(), file.path.file_name()) else {
         return Err(Error::invalid("path has no file name"));
@@ -116,20 +116,20 @@ fn add_file(
         CString::new(name.as_bytes()).map_err(|_| Error::invalid("name contains a NUL byte"))?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let parent = match rustix::fs::open(parent, flags, Mode::empty()) {
-        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return accept(None).map(drop),
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(()),
         other => other?,
     };
     // Through the open parent, so that renaming a directory cannot put another file behind the name.
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let found = match rustix::fs::openat(&parent, &name, flags, Mode::empty()) {
-        Err(Errno::NOENT) => None,
-        other => Some(File::from(other?).metadata()?),
+        Err(Errno::NOENT) => return Ok(()),
+        other => File::from(other?).metadata()?,
     };
-    if !accept(found.as_ref())? {
+    if !accept(&found) {
         return Ok(());
     }
     let Some((stat, directory)) = walk::stat_entry(parent.as_fd(), &name)? else {
-        return accept(None).map(drop);
+        return Ok(());
     };
     let entry = WalkEntry {
         path: &file.archive_name,

@@ -32,9 +32,7 @@ pub(crate) fn pack_files(
         if let Some(file) = &file {
             found = Some(file.metadata().context(context)?);
         }
-        if accept(index, found.as_ref())?
-            && let Some(metadata) = found
-        {
+        if let Some(metadata) = found.filter(|found| accept(index, found)) {
             packer
                 .write(path, &metadata, file, archive_name)
                 .context(context)?;

@@ -18,9 +18,9 @@ use crate::stream::{LogLine, LogOptions, Output, Stream};
 use crate::swarm::volumes::ClusterVolumes;
 use crate::swarm::{
     Availability, Cluster, CreatedService, FailureAction, InitSpec, JoinSpec, LocalNode,
-    LocalState, LogTarget, ManagerStatus, Membership, Node, NodeSpec, NodeState, PORT, Rotate,
-    Service, ServiceMode, ServiceSpec, Services, Source, SourceKind, SourceSpec, Task, TaskLogLine,
-    TaskState, UpdateState, UpdateStatus,
+    LocalState, LogTarget, ManagerStatus, Membership, Node, NodeSpec, NodeState, PORT,
+    ProjectState, Rotate, STACK, Service, ServiceMode, ServiceSpec, Services, Source, SourceKind,
+    SourceSpec, Task, TaskLogLine, TaskState, UpdateState, UpdateStatus,
 };
 use crate::volume::project_files::ProjectFiles;
 
@@ -52,6 +52,7 @@ struct ClusterState {
     tasks: Vec<Task>,
     sources: BTreeMap<(SourceKind, String), Source>,
     networks: BTreeMap<String, Network>,
+    histories: BTreeMap<String, serde_json::Value>,
 }
 
 impl FakeCluster {
@@ -127,7 +128,7 @@ impl ClusterState {
             manager: spec.is_manager.then(|| manager_status(address, is_leader)),
             spec,
             architecture: "amd64".into(),
-            engine_version: "0.1.0".into(),
+            engine_version: orc_base::release::VERSION.into(),
             nano_cpus: 2_000_000_000,
             memory_bytes: 4 << 30,
         };
@@ -720,6 +721,30 @@ impl Services for FakeCluster {
 
     async fn list_tasks(&self) -> Result<Vec<Task>> {
         Ok(self.lock_as_manager()?.tasks.clone())
+    }
+
+    async fn project_state(&self, project: &str) -> Result<ProjectState> {
+        let mut services = self.list_services().await?;
+        services.retain(|one| one.spec.labels.get(STACK).is_some_and(|own| own == project));
+        let mut tasks = self.list_tasks().await?;
+        tasks.retain(|task| services.iter().any(|service| service.id == task.service));
+        Ok(ProjectState { services, tasks })
+    }
+
+    async fn shared_history(&self, project: &str) -> Result<serde_json::Value> {
+        let histories = &self.lock_as_manager()?.histories;
+        Ok(histories.get(project).cloned().unwrap_or_default())
+    }
+
+    async fn set_shared_history(&self, project: &str, history: &serde_json::Value) -> Result<()> {
+        let histories = &mut self.lock_as_manager()?.histories;
+        histories.insert(project.to_owned(), history.clone());
+        Ok(())
+    }
+
+    /// A test runs one command at a time.
+    async fn lock_project_in_cluster(&self, _: &str) -> Result<Stream<bool>> {
+        Ok(crate::stream::lease(true, ()))
     }
 
     async fn create_source(&self, kind: SourceKind, spec: &SourceSpec) -> Result<String> {

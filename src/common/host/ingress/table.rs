@@ -20,16 +20,10 @@ use crate::ingress::access::{Access, AddressRange, BackendTls};
 pub struct RouteTable {
     /// The most specific host wins: an exact one, the longest wildcard, then none. Among the routes of one host
     /// the first match wins. If none of them matches, the next less specific host is tried.
-    #[serde(
-        serialize_with = "wire::write_routes",
-        deserialize_with = "wire::read_routes"
-    )]
+    #[serde(deserialize_with = "wire::read_routes")]
     pub routes: Vec<Route>,
     /// Keyed by name.
-    #[serde(
-        serialize_with = "wire::write_upstreams",
-        deserialize_with = "wire::read_upstreams"
-    )]
+    #[serde(deserialize_with = "wire::read_upstreams")]
     pub upstreams: BTreeMap<String, Upstream>,
     /// Keyed by server name: exact, `*.example.com` (matches one label), or empty for the default
     /// certificate.
@@ -377,27 +371,15 @@ pub enum Fallback {
     },
 }
 
-/// Wraps protected routes and upstreams in placeholders. Release 0.2.0 reads only the placeholder: a route
-/// without backends, or an upstream without endpoints.
+/// Release 0.4.0 sends and stores a protected route or upstream inside a placeholder that serves nothing.
 mod wire {
     use std::collections::BTreeMap;
 
     use serde::de::DeserializeOwned;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use serde::{Deserialize, Deserializer};
     use serde_json::Value;
 
     use super::{Route, Upstream};
-
-    #[derive(Serialize)]
-    #[serde(untagged)]
-    enum Encoded<'a, T> {
-        Plain(&'a T),
-        Protected {
-            #[serde(flatten)]
-            placeholder: T,
-            protected: &'a T,
-        },
-    }
 
     #[derive(Deserialize)]
     struct Decoded<T> {
@@ -407,8 +389,7 @@ mod wire {
     }
 
     impl<T: DeserializeOwned> Decoded<T> {
-        /// If the protected value cannot be decoded, as with a setting from a later release, the placeholder
-        /// stays in effect.
+        /// If the protected value cannot be decoded, the placeholder stays in effect.
         fn into_inner(self) -> T {
             let inner = self
                 .protected
@@ -417,62 +398,11 @@ mod wire {
         }
     }
 
-    pub(super) fn write_routes<S: Serializer>(
-        routes: &[Route],
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(routes.iter().map(|route| {
-            let filters = &route.filters;
-            let rewrite = filters
-                .redirect
-                .as_ref()
-                .map_or(&filters.rewrite, |redirect| &redirect.to);
-            if route.access.is_open()
-                && route.matcher.addresses.is_empty()
-                && route.matcher.rank.is_none()
-                && rewrite.template.is_none()
-            {
-                return Encoded::Plain(route);
-            }
-            let placeholder = Route {
-                name: route.name.clone(),
-                matcher: route.matcher.clone(),
-                ..Route::default()
-            };
-            Encoded::Protected {
-                placeholder,
-                protected: route,
-            }
-        }))
-    }
-
     pub(super) fn read_routes<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Vec<Route>, D::Error> {
         let routes = Vec::<Decoded<Route>>::deserialize(deserializer)?;
         Ok(routes.into_iter().map(Decoded::into_inner).collect())
-    }
-
-    pub(super) fn write_upstreams<S: Serializer>(
-        upstreams: &BTreeMap<String, Upstream>,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(upstreams.iter().map(|(name, upstream)| {
-            if upstream.tls.is_none() {
-                return (name, Encoded::Plain(upstream));
-            }
-            let placeholder = Upstream {
-                intercept: upstream.intercept.clone(),
-                ..Upstream::default()
-            };
-            (
-                name,
-                Encoded::Protected {
-                    placeholder,
-                    protected: upstream,
-                },
-            )
-        }))
     }
 
     pub(super) fn read_upstreams<'de, D: Deserializer<'de>>(

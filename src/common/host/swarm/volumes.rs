@@ -120,9 +120,10 @@ pub struct PrepareRequest {
 pub struct PrepareResponse {
     /// Volumes that were released, or that tasks will wait for.
     pub warnings: Vec<String>,
-    /// A manager runs a release whose scheduler ignores volumes, so services need a placement constraint.
+    /// Always false. The previous release requires this member and the next.
+    #[serde(default)]
     pub needs_constraints: bool,
-    /// The manager has adopted the services' anonymous volumes. Releases before 0.3.0 do not.
+    /// Always true.
     #[serde(default)]
     pub adopted: bool,
     /// For each volume whose services cannot run on its node, a node where they can.

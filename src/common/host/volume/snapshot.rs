@@ -127,7 +127,7 @@ pub enum StandbyAction {
     },
     /// Removes the generations before this one.
     Prune { before: i64 },
-    /// `Conflict` if what `Promote` would use differs from its checksums. `Invalid` on release 0.3.0.
+    /// `Conflict` if what `Promote` would use differs from its checksums.
     Verify { generation: i64 },
     /// Turns a generation, or else the next newer one, into the volume `name`. Idempotent.
     Promote { generation: i64, name: String },

@@ -10,8 +10,7 @@ use crate::client::request::map_unknown_route;
 use crate::forward::{Destination, Ports};
 
 impl Client {
-    /// The published ports of a project, on the host or on its cluster. Fails with `Unsupported` on an older
-    /// daemon.
+    /// The published ports of a project, on the host or on its cluster.
     pub async fn project_ports(&self, project: &str) -> Result<Ports> {
         self.connections.project_ports(project).await
     }

@@ -366,11 +366,7 @@ impl orc_host::Files for Client {
             .changes
             .iter()
             .fold(uri, |uri, change| uri.param("changes", change));
-        let mut request = ApiRequest::post(uri);
-        // The previous release rejects a body.
-        if spec.config != Default::default() {
-            request = request.json(&image::config_to_wire(&spec.config))?;
-        }
+        let request = ApiRequest::post(uri).json(&image::config_to_wire(&spec.config))?;
         let reply: wire::archive::CommitReply = request.read(&self.connections).await?;
         Ok(reply.id)
     }

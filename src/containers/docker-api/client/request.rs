@@ -132,7 +132,8 @@ impl ApiRequest {
         let mut request = Request::builder()
             .method(self.method)
             .uri(self.uri.as_str())
-            .header(HOST, "orc");
+            .header(HOST, "orc")
+            .header(crate::version::HEADER, orc_base::release::VERSION);
         for (name, value) in self.headers {
             request = request.header(name, value);
         }
@@ -227,7 +228,9 @@ impl ApiRequest {
 /// only by this text.
 pub(crate) fn map_unknown_route(error: Error) -> Error {
     if error.kind() == Kind::NotFound && error.to_string() == "page not found" {
-        Error::unsupported("the running daemon is older than this client: run `orc daemon restart`")
+        Error::unsupported(
+            "the running daemon is older than this client: upgrade orc on its host, and run `orc daemon restart` there",
+        )
     } else {
         error
     }

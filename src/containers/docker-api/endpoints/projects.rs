@@ -56,9 +56,6 @@ endpoints! {
     GET "/orc/v1/staging/{}" (Admin, Empty)
     fn download([checked_name] name: &Name) -> Stream<Bytes> as tar;
 
-    POST "/orc/v1/mirrors" (Admin, Empty)
-    fn open_mirror([required text "key"] key: &str) -> Stream<StagingDirectory> as lines;
-
     POST "/orc/v1/build-sessions" (Admin, Empty)
     fn open_build_session() -> Stream<SessionEvent> as lines;
 

@@ -69,6 +69,10 @@ pub(crate) struct Call {
     pub(crate) upgrade: Option<OnUpgrade>,
 }
 
+pub(super) fn is_from_orc(headers: &HeaderMap) -> bool {
+    headers.get("host").is_some_and(|host| host == "orc") && !headers.contains_key("user-agent")
+}
+
 impl Call {
     pub(crate) fn now(&self) -> Time {
         self.clock.now()
@@ -105,7 +109,7 @@ impl Call {
 
     /// Recognizes orc's client of any release, on the routes where it does not ask for extensions.
     pub(crate) fn is_from_orc(&self) -> bool {
-        self.header("host") == Some("orc") && self.header("user-agent").is_none()
+        is_from_orc(&self.headers)
     }
 
     /// Whether the request is from orc's own client, which reads members that Docker does not have.

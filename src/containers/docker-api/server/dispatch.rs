@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use hyper::header::{HeaderValue, SERVER, UPGRADE};
 use hyper::{HeaderMap, Request, StatusCode};
 use orc_base::route::Route;
-use orc_base::{Clock, Error, Result};
+use orc_base::{Clock, Error, Result, release};
 use orc_host::backup::Backups;
 use orc_host::ingress::LocalIngress;
 use orc_host::swarm::Membership;
@@ -24,7 +24,7 @@ use crate::convert::info::{API_VERSION, MIN_API_VERSION, format_version};
 use crate::convert::registry::{PROXY_HEADER, proxies_from_header};
 use crate::health::Health;
 use crate::server::audit;
-use crate::server::call::{Call, discard};
+use crate::server::call::{Call, discard, is_from_orc};
 use crate::server::query::Query;
 use crate::server::reply::{self, Reply};
 use crate::server::resolver::HostResolver;
@@ -92,6 +92,9 @@ async fn route(
     if let Some(version) = version {
         check_version(version)?;
     }
+    let client = request.headers().get(crate::version::HEADER);
+    let client = client.and_then(|version| version.to_str().ok());
+    client.map(release::check_client).transpose()?;
     let (endpoint, name) = match route::find(endpoints(), request.method().as_str(), path) {
         Match::Route(endpoint, name) => (endpoint, orc_base::url::decode(&name)?),
         Match::MethodNotAllowed => {
@@ -104,7 +107,11 @@ async fn route(
                 &error,
             ));
         }
-        Match::NotFound => return Err(Error::not_found("page not found")),
+        Match::NotFound => {
+            let is_own = path.starts_with("/orc/") && is_from_orc(request.headers());
+            let removed = release::removed_route(client).filter(|_| is_own);
+            return Err(removed.unwrap_or_else(|| Error::not_found("page not found")));
+        }
     };
     let route = &endpoint.route;
     if let Some(authorize) = &shared.authorize

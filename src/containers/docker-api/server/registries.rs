@@ -52,7 +52,7 @@ pub(crate) async fn compare_tag(mut call: Call) -> Result<Reply> {
 pub(crate) async fn look_up(call: Call) -> Result<Reply> {
     let header = call.header("x-registry-auth").unwrap_or_default();
     let credentials = image::auth_from_header(header)?;
-    // orc's client asks only whether the image is readable. Earlier releases answer that with the lookup.
+    // orc's client asks only whether the image is readable.
     if call.query.flag("orc-check") {
         call.host.check_image(&call.name, credentials).await?;
         return reply::ok(&serde_json::Map::new());

@@ -460,7 +460,7 @@ fn individual_entries_are_packed_with_one_owner() {
         named("d/f/not-a-directory", "app/not"),
     ];
     let mut bytes = Vec::new();
-    listed_files(&entries, (7, 8), &|_, _| Ok(true), &mut bytes).unwrap();
+    listed_files(&entries, (7, 8), &|_, _| true, &mut bytes).unwrap();
     let mut reader = orc_archive::reader::Reader::new(&bytes[..]);
     let mut reported = Vec::new();
     while let Some(entry) = reader.next_entry().unwrap() {
@@ -472,7 +472,7 @@ fn individual_entries_are_packed_with_one_owner() {
         path: "/".into(),
         archive_name: "x".into(),
     }];
-    assert!(listed_files(&nameless, (0, 0), &|_, _| Ok(true), &mut Vec::new()).is_err());
+    assert!(listed_files(&nameless, (0, 0), &|_, _| true, &mut Vec::new()).is_err());
 }
 
 /// A small seeded random number generator: the same seed gives the same tree.

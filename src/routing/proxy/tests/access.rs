@@ -177,12 +177,17 @@ async fn invalid_or_unknown_access_controls_fail_closed() {
 
     let text = serde_json::to_string(&table).unwrap();
     assert_eq!(serde_json::from_str::<RouteTable>(&text).unwrap(), table);
-    for member in ["protected", "clientCertificate"] {
-        let read = serde_json::from_str(&text.replace(member, "unknown")).unwrap();
-        proxy.control.configure(&read).await.unwrap();
-        assert_eq!(proxy.get("/ca").await.status, 500);
-        assert_eq!(proxy.get("/").await.status, 503);
+    let unknown = text.replace("clientCertificate", "unknown");
+    serde_json::from_str::<RouteTable>(&unknown).unwrap_err();
+    // The form of release 0.4.0.
+    let mut wrapped = serde_json::to_value(&table).unwrap();
+    for route in wrapped["routes"].as_array_mut().unwrap() {
+        *route = serde_json::json!({ "name": "placeholder", "protected": route });
     }
+    assert_eq!(
+        serde_json::from_value::<RouteTable>(wrapped).unwrap(),
+        table
+    );
 }
 
 #[tokio::test]

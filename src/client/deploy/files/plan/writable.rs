@@ -162,7 +162,7 @@ impl Planner<'_> {
         };
         let files = server.membership.project_files(&node).await?;
         match files.moved_version(volume).await {
-            Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => Ok(false),
+            Err(error) if error.kind() == Kind::NotFound => Ok(false),
             moved => Ok(moved?.is_some_and(|moved| moved != version)),
         }
     }

@@ -148,7 +148,6 @@ fn is_confined(container: &ContainerSpec, namespace: &str) -> bool {
                 let name = &without_adopted(mount, name, true).unwrap_or_else(|| name.clone());
                 let is_own = name.contains('_')
                     && namespaces_of(name).iter().any(|owner| owner == namespace);
-                // A node of release 0.1.0 would pass any other options to the local driver.
                 let is_claim = matches!(storage_request(mount), Ok(Some(_)));
                 (is_claim || driver.is_empty() && options.is_empty()) && (name.is_empty() || is_own)
             }

@@ -297,9 +297,6 @@ impl Storage for Connection {
     async fn upload(&self, _: Stream<Bytes>) -> Result<Stream<StagingDirectory>> {
         unused()
     }
-    async fn open_mirror(&self, _: &str) -> Result<Stream<StagingDirectory>> {
-        unused()
-    }
     async fn download(&self, _: &Name) -> Result<Stream<Bytes>> {
         unused()
     }

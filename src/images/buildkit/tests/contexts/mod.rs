@@ -10,12 +10,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, UNIX_EPOCH};
 
-use orc_archive::local::{self, NamedPath};
 use orc_base::Kind;
-use orc_docker_api::storage::MirrorUpdate;
 
 use self::daemon::{Daemon, Transport};
-use self::project::{Disturbance, Project, USER, set_time, walk};
+use self::project::{Disturbance, Project, USER, set_time};
 
 const STEPS: usize = 12;
 
@@ -162,39 +160,4 @@ fn files_that_buildx_sent_under_another_name_are_not_reused() {
     let (image, _) = daemon.build(Transport::Buildx, &project, None);
     let (expected, _) = Daemon::new().build(Transport::InPlace, &project, None);
     assert_eq!(image.unwrap(), expected.unwrap());
-}
-
-#[tokio::test]
-async fn a_client_of_release_0_3_is_told_only_what_arrived() {
-    use futures_util::StreamExt;
-
-    let (project, daemon) = (Project::with_files(&["kept"]), Daemon::new());
-    let open = async || {
-        let mut lease = daemon
-            .mirrors
-            .open(daemon.images.store(), "key")
-            .await
-            .unwrap();
-        (lease.next().await.unwrap().unwrap(), lease)
-    };
-    let (staged, lease) = open().await;
-    let added = vec![("kept".to_owned(), 1), ("gone".to_owned(), 2)];
-    let files = added.iter().map(|(name, _)| NamedPath {
-        path: project.root.join(name),
-        archive_name: name.into(),
-    });
-    let tar = local::pack_files(files.collect());
-    let stale = Default::default();
-    daemon
-        .mirrors
-        .update(&staged.name, MirrorUpdate { stale, added }, tar)
-        .await
-        .unwrap();
-    assert_eq!(walk(&staged.path), ["kept"]);
-    drop(lease);
-    let versions = open().await.0.versions;
-    assert!(
-        versions.contains(&1) && !versions.contains(&2),
-        "{versions:?}"
-    );
 }

@@ -27,8 +27,7 @@ async function placements(): Promise<Placement[]> {
   };
   type Standby = { volume: string; project: string; copies: { node: string; time: string }[] };
   const [standbys, named, persistent] = await Promise.all([
-    // An older daemon has no standby copies.
-    get<Standby[]>("docker/orc/v1/cluster/standbys").catch((): Standby[] => []),
+    get<Standby[]>("docker/orc/v1/cluster/standbys"),
     get<Named[]>("docker/orc/v1/cluster/volumes"),
     get<{ items: Volume[] }>("kube/api/v1/persistentvolumes", {
       fields: within("items", ["metadata.name", "metadata.labels", "spec", "status"]),
