@@ -59,7 +59,6 @@ const EXAMPLES: &[(&str, &str)] = &[
         "kubernetes",
         r#"{"audit-log-path": "/var/log/orc-audit.log"}"#,
     ),
-    ("layer-format", r#""directory""#),
     ("log-driver", r#""json-file""#),
     ("log-level", r#""warn""#),
     ("log-opts", r#"{"max-size": "10m", "max-file": "3"}"#),
@@ -95,6 +94,7 @@ const IGNORED: &[&str] = &[
     "experimental",
     "features",
     "labels",
+    "layer-format",
     "live-restore",
     "max-concurrent-downloads",
     "max-concurrent-uploads",
@@ -239,7 +239,6 @@ impl Config {
                 .try_for_each(|url| engine.registries.add_hub_mirror(url))?,
             "runtimes" => engine.isolation.runtimes = runtimes(value, &mut self.warnings)?,
             "selinux-enabled" => engine.isolation.selinux = Some(deserialize(value)?),
-            "layer-format" => engine.layer_format = value.as_str().unwrap_or_default().parse()?,
             "unpack-limits" => engine.unpack_limits = Limits::from_json(value)?,
             _ if IGNORED.contains(&key) => self
                 .warnings

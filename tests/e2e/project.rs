@@ -181,45 +181,6 @@ fn images_spread_between_nodes() {
     run_transcript(Cluster::new("spread", 1, 5).host(), "cluster", "spread");
 }
 
-#[test]
-fn erofs_layers() {
-    with_erofs(|| host("layers"));
-}
-
-#[test]
-fn erofs_layers_are_converted() {
-    with_erofs(|| run_transcript(&Lab::new("conversion"), "host", "layer_conversion"));
-}
-
-#[test]
-fn erofs_rebuild() {
-    with_erofs(|| {
-        let lab = Lab::new("rebuild");
-        lab.script(r#"echo '{"layer-format": "erofs"}' >$ORC_CONFIG_FILE"#);
-        lab.import("busybox", "example/busybox:1");
-        run_transcript(&lab, "host", "rebuild");
-    });
-}
-
-/// Skips the test unless the kernel can mount EROFS files.
-pub(super) fn with_erofs(test: impl FnOnce()) {
-    let directory = tempfile::tempdir().expect("create a directory");
-    let image = directory.path().join("image");
-    std::fs::copy(
-        Path::new(crate::REPOSITORY).join("tests/fixtures/layer-2/layer.erofs"),
-        &image,
-    )
-    .expect("copy the fixture");
-    let context = rustix::mount::fsopen("erofs", rustix::mount::FsOpenFlags::FSOPEN_CLOEXEC);
-    match context.and_then(|context| {
-        rustix::mount::fsconfig_set_string(&context, "source", &image)?;
-        rustix::mount::fsconfig_create(&context)
-    }) {
-        Ok(()) => test(),
-        Err(error) => orc_base::skip_test(&format!("the kernel cannot mount EROFS files: {error}")),
-    }
-}
-
 /// Defines one test per transcript and target. A transcript that runs on both targets is a parity case: its
 /// output must be identical on both.
 macro_rules! transcripts {

@@ -97,6 +97,7 @@ fn released_erofs_layer_and_backup_are_read() {
         let sh = |script: &str| lab.sh(lab.path(), script).ok();
         let run = "orc run --rm -v /bin/busybox:/bin/cat:ro";
         assert_eq!(sh(&format!("{run} many:1 cat /greeting /1000")), "hello\n");
+        lab.eventually("test -z \"$(find data/images/layers -maxdepth 2 -name layer.erofs)\"");
         assert_eq!(
             sh("orc backup status --format '{{.Subject}} {{.Schedule}}'"),
             "project/vault 0 0 29 2 *\n"
@@ -255,13 +256,32 @@ fn shared_host_names_survive_an_upgrade() {
     );
 }
 
+/// Skips the test unless the kernel can mount EROFS files.
+fn with_erofs(test: impl FnOnce()) {
+    let directory = tempfile::tempdir().expect("create a directory");
+    let image = directory.path().join("image");
+    std::fs::copy(
+        Path::new(crate::REPOSITORY).join("tests/fixtures/layer-2/layer.erofs"),
+        &image,
+    )
+    .expect("copy the fixture");
+    let context = rustix::mount::fsopen("erofs", rustix::mount::FsOpenFlags::FSOPEN_CLOEXEC);
+    match context.and_then(|context| {
+        rustix::mount::fsconfig_set_string(&context, "source", &image)?;
+        rustix::mount::fsconfig_create(&context)
+    }) {
+        Ok(()) => test(),
+        Err(error) => orc_base::skip_test(&format!("the kernel cannot mount EROFS files: {error}")),
+    }
+}
+
 #[test]
 #[ignore = "run `make upgrade`"]
 fn erofs_layers_are_converted_after_an_upgrade() {
     let lab = Lab::new("upgrade-erofs");
     // Earlier releases have no EROFS layers.
     if previous_version(&lab) >= vec![0, 3, 0] {
-        super::project::with_erofs(|| replay_upgrade(&lab, "work", &["project/layer_conversion"]));
+        with_erofs(|| replay_upgrade(&lab, "work", &["upgrade_erofs"]));
     }
 }
 

@@ -28,7 +28,6 @@ lost() { "read_$1" | sort | comm -13 - <(sort "$work/$1"); }
 
 step "start the services"
 tests/vm/app/images.sh "$images"
-vm root 'mkdir -p /etc/orc && cat >/etc/orc/daemon.json' <<<'{"layer-format": "erofs"}'
 install_deb
 import_busybox orc
 vm copy "$images/postgres.tar" tests/vm/power.yaml /var/tmp
@@ -48,8 +47,6 @@ vm root 'mkdir /tmp/many && cd /tmp/many && seq 2000 | split -l1 && tar -c . | o
 vm power-cut
 eventually vm root 'orc image inspect many'
 expect 2001000 vm root "orc run --rm --mount type=image,src=many,dst=/many example/busybox:1 sh -c 'cat /many/*' | awk '{ sum += \$1 } END { print sum }'"
-# The kernel of Debian 12 cannot mount a file.
-[ "$guest" = bookworm ] || vm root 'grep " erofs " /proc/mounts'
 
 for cut in $(seq "$cuts"); do
     rm -f "$work/stop"

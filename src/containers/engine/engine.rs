@@ -21,7 +21,6 @@ use orc_host::network::cluster::{AttachedContainer, ClusterNetwork, ListOverlays
 use orc_host::stream::{Bytes, Stream};
 use orc_host::system::proxy::Proxies;
 use orc_image::images::Images;
-use orc_image::store::layer_mounts::LayerFormat;
 use orc_net::Net;
 use orc_net::cluster::wireguard;
 use orc_registry::client::config::RegistryConfig;
@@ -74,7 +73,6 @@ pub struct Options {
     pub registries: RegistryConfig,
     /// Size limits for unpacking layers and archives.
     pub unpack_limits: Limits,
-    pub layer_format: LayerFormat,
     /// The size limit of the build cache in bytes; 0 means unlimited. Defaults to a tenth of the disk.
     pub build_cache_limit: Option<u64>,
     /// The default log driver and options of new containers.
@@ -103,7 +101,6 @@ impl Options {
             exe: None,
             registries: RegistryConfig::default(),
             unpack_limits: Limits::default(),
-            layer_format: LayerFormat::default(),
             build_cache_limit: None,
             log: LogConfig::default(),
             cdi_spec_dirs: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
@@ -194,12 +191,7 @@ impl Engine {
         let (directory, mut registries) = (dirs.images(), options.registries);
         registries.proxies = registries.proxies.or(&Proxies::from_env());
         let open = move || {
-            let images = Images::open(
-                &directory,
-                registries,
-                options.unpack_limits,
-                options.layer_format,
-            )?;
+            let images = Images::open(&directory, registries, options.unpack_limits)?;
             Ok((images, Builder::open(&directory)?))
         };
         let (images, builder) = blocking(open).await.context(|| "open the image store")?;

@@ -7,7 +7,7 @@
 //! steps through [`runner::StepRunner`].
 //!
 //! ```ignore
-//! let images = Images::open(&directory, registries, limits, format)?;
+//! let images = Images::open(&directory, registries, limits)?;
 //! let builder = Builder::open(&directory)?;
 //! let image = builder.build(&images, Request::new(spec)?, None, runner, events).await?;
 //! ```

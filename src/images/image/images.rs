@@ -30,7 +30,6 @@ use crate::pack::mount_stubs::MountStubs;
 use crate::serve::options::ServeOptions;
 use crate::serve::server::Server;
 use crate::store::check::{self, ImageUser};
-use crate::store::layer_mounts::LayerFormat;
 use crate::store::snapshot::{self, Snapshot, Snapshots};
 use crate::store::usage::Usage;
 use crate::store::{Ingest, Store};
@@ -63,13 +62,8 @@ impl fmt::Debug for Images {
 
 impl Images {
     /// Opens the image store in `directory` exclusively, and recovers from any earlier crash.
-    pub fn open(
-        directory: &Path,
-        registries: RegistryConfig,
-        limits: Limits,
-        format: LayerFormat,
-    ) -> Result<Self> {
-        let store = Store::with_options(directory, Durability::Synced, limits, format)?;
+    pub fn open(directory: &Path, registries: RegistryConfig, limits: Limits) -> Result<Self> {
+        let store = Store::with_limits(directory, Durability::Synced, limits)?;
         Self::from_store(store, directory, registries)
     }
 

@@ -66,7 +66,6 @@ use crate::store::catalog::{Catalog, ImageMatch, NewImage};
 use crate::store::catalog_file::CatalogFile;
 use crate::store::content::Content;
 use crate::store::index::StoredIndex;
-use crate::store::layer_mounts::LayerFormat;
 use crate::store::layers::Layers;
 use crate::store::reserve::Reserve;
 use orc_archive::limits::Limits;
@@ -145,26 +144,20 @@ impl<'a> Commit<'a> {
 impl Store {
     /// Opens the store in `directory` exclusively, and cleans up after any earlier crash.
     pub fn open(directory: &Path, durability: Durability) -> Result<Self> {
-        Self::with_options(
-            directory,
-            durability,
-            Limits::default(),
-            LayerFormat::Directory,
-        )
+        Self::with_limits(directory, durability, Limits::default())
     }
 
-    /// [`Store::open`] with the daemon's configuration.
-    pub(crate) fn with_options(
+    /// [`Store::open`] with the daemon's limits for unpacking.
+    pub(crate) fn with_limits(
         directory: &Path,
         durability: Durability,
         limits: Limits,
-        format: LayerFormat,
     ) -> Result<Self> {
         fs::create_dir_all(directory, 0o700)
             .context(|| format!("create image store {}", directory.display()))?;
         let content = Content::open(&directory.join("blobs"))?;
         let mut layers = Layers::open(&directory.join("layers"))?;
-        (layers.limits, layers.format) = (limits, format);
+        layers.limits = limits;
         let file = CatalogFile::new(directory, durability);
         let store = Self(Arc::new(Inner {
             catalog: Mutex::new(load_catalog(&file, &content, &layers)?),

@@ -9,7 +9,6 @@ pub mod attributes;
 pub mod contents;
 mod creation;
 pub mod entries;
-pub mod erofs;
 pub mod files;
 pub(crate) mod local;
 pub mod metadata;

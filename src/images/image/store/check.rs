@@ -388,7 +388,7 @@ impl<'a> Checker<'a> {
             layers.unpack_staged(diff_id, source, &StreamMonitor::default(), &mut |_| ())?;
         let mut differences = Vec::new();
         if layers.contains(diff_id) {
-            let tree = staged.tree()?;
+            let tree = staged.tree();
             differences = match layers.inspect(diff_id, |actual| compare::diff_trees(&tree, actual))
             {
                 Err(error) if layers.is_image(diff_id) => vec![error.to_string()],

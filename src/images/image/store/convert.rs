@@ -1,4 +1,4 @@
-//! Turns EROFS layers into directories, unless the configuration asks for images.
+//! Turns EROFS layers into directories.
 //!
 //! First the layer's blob is unpacked beside the image, and new users get that directory. Otherwise a service
 //! whose containers overlap or restart at once would never leave the image. The image is removed when its last
@@ -9,13 +9,12 @@ use std::io::BufReader;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, UNIX_EPOCH};
 
-use orc_archive::linux::erofs;
 use orc_archive::stream::StreamMonitor;
 use orc_base::{Context, Error, Result, Time};
 use orc_host::system::Pressure;
 use orc_notation::digest::Digest;
 
-use crate::store::{Store, lock};
+use crate::store::{Store, layer_mounts, lock};
 
 /// The space that a conversion leaves free, in multiples of the threshold of disk pressure.
 const HEADROOM: u64 = 2;
@@ -59,7 +58,12 @@ impl Store {
 
     /// After a boot into a kernel without EROFS, containers cannot start until their layers are converted.
     pub(super) fn convert_unmountable_layers(&self) -> Result<()> {
-        if !self.unconverted_layers()?.is_empty() && !self.layers().can_mount_images() {
+        let mut all = self.unconverted_layers()?.into_iter();
+        let check = |diff_id| {
+            self.layers()
+                .inspect(&diff_id, layer_mounts::check_attributes)
+        };
+        if all.any(|diff_id| check(diff_id).is_err()) {
             self.convert_layers(&Vec::new)?;
         }
         Ok(())
@@ -71,7 +75,6 @@ impl Store {
         Ok(all
             .filter_map(|hex| Digest::parse(&format!("sha256:{hex}")).ok())
             .filter(|diff_id| layers.image_path(diff_id).is_file())
-            .filter(|diff_id| !(layers.is_image(diff_id) && layers.uses_images()))
             .collect())
     }
 
@@ -131,14 +134,17 @@ impl Store {
         let staged =
             layers.unpack_staged(diff_id, source, &StreamMonitor::default(), &mut |_| ())?;
         self.sync()?;
-        std::fs::rename(staged.tree()?, layers.path(diff_id))?;
+        std::fs::rename(staged.tree(), layers.path(diff_id))?;
         tracing::info!(layer = %diff_id, "unpacked an EROFS layer into a directory");
         Ok(())
     }
 
     fn check_space(&self, diff_id: &Digest, headroom: u64) -> Result<()> {
         let image = std::fs::File::open(self.layers().image_path(diff_id))?;
-        let (disk, inodes) = (rustix::fs::fstatvfs(&image)?, erofs::inode_count(&image)?);
+        let (disk, inodes) = (
+            rustix::fs::fstatvfs(&image)?,
+            layer_mounts::inode_count(&image)?,
+        );
         // Each file wastes up to a block. ZFS reports its record size, but stores small files in less.
         let bytes = inodes
             .saturating_mul(disk.f_frsize.min(4096))

@@ -1,39 +1,27 @@
-//! Tests of the conversion of EROFS layers. None mounts an image, so they run on every kernel.
+//! Tests of the conversion of EROFS layers. They run on every kernel.
 
 use std::os::unix::fs::FileExt;
 
-use orc_archive::linux::erofs::{self, ImageWriter};
-use orc_archive::stream::StreamMonitor;
 use orc_base::Time;
 
 use super::cache_records::CacheRecord;
 use super::tests::{Fixture, unused};
 use super::*;
 
-/// Adds an image whose layer is an empty EROFS image. Returns its ID, its diff ID and that file.
+const IMAGE: &[u8] = include_bytes!("../../../../tests/fixtures/layer-2/layer.erofs");
+
+/// Adds an image whose layer is an EROFS image with other files than its blob. Returns its ID, its diff ID and that file.
 fn add_erofs(fixture: &Fixture, name: &str) -> (Digest, Digest, PathBuf) {
     let (id, layers) = (fixture.add_image(name, &[name]).id, fixture.store.layers());
     let diff_id = fixture.store.diff_ids(&id).unwrap().remove(0);
-    let (file, monitor) = (layers.image_path(&diff_id), StreamMonitor::default());
+    let file = layers.image_path(&diff_id);
     fs::remove_dir_all(&layers.path(&diff_id)).unwrap();
-    ImageWriter::create(&file, Limits::default(), &monitor)
-        .unwrap()
-        .finish()
-        .unwrap();
+    std::fs::write(&file, IMAGE).unwrap();
     (id, diff_id, file)
 }
 
 fn contents(fixture: &Fixture, diff_id: &Digest) -> String {
     std::fs::read_to_string(fixture.store.layers().tree(diff_id).unwrap().join("f")).unwrap()
-}
-
-#[test]
-fn directories_are_the_default() {
-    assert_eq!(LayerFormat::default(), LayerFormat::Directory);
-    assert_eq!(
-        "auto".parse::<LayerFormat>().unwrap(),
-        LayerFormat::Directory
-    );
 }
 
 #[test]
@@ -101,15 +89,15 @@ fn layer_that_does_not_fit_is_kept_until_it_does() {
     let (_, diff_id, file) = add_erofs(&fixture, "large");
     let (.., small) = add_erofs(&fixture, "small");
     let file = File::options().read(true).write(true).open(file).unwrap();
-    // The image's root and the layer's.
-    assert_eq!(erofs::inode_count(&file).unwrap(), 2);
+    // The image's root, the layer's, and those of its 10 files and directories.
+    assert_eq!(layer_mounts::inode_count(&file).unwrap(), 12);
     let set_inodes = |count: u64| file.write_all_at(&count.to_le_bytes(), 1040).unwrap();
     set_inodes(1 << 50);
     let error = fixture.store.convert_layers(&Vec::new).unwrap_err();
     assert_eq!(error.kind(), Kind::Exhausted);
     assert!(fixture.store.layers().is_image(&diff_id));
     assert!(!small.exists());
-    set_inodes(2);
+    set_inodes(12);
     assert!(fixture.store.convert_layers(&Vec::new).unwrap());
     assert_eq!(contents(&fixture, &diff_id), "large");
 }

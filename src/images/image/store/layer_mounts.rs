@@ -1,70 +1,39 @@
-//! Mounts the layers that are EROFS images, and decides whether this host uses such layers.
+//! Mounts the layers that are EROFS images, which releases 0.3.0 and 0.4.0 could store.
 //!
 //! A layer is mounted once, on first use, so that its containers share one page cache. An overlay holds its
 //! own reference, so unmounting a layer does not affect a running container.
 
 use std::collections::HashMap;
-use std::os::unix::fs::MetadataExt;
+use std::fs::File;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use orc_archive::limits::Limits;
-use orc_archive::linux::erofs::{ImageWriter, LAYER_DIRECTORY};
-use orc_archive::stream::StreamMonitor;
-use orc_base::{Context, Error, Result, fs};
+use orc_base::{Context, Result};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags};
 
 pub(super) const IMAGE: &str = "layer.erofs";
 pub(super) const MOUNT_POINT: &str = "mnt";
+/// The only directory in an image's root, which has the layer. A path through it fails if the image is not
+/// mounted, whereas the mount point would look like an empty layer.
+const LAYER_DIRECTORY: &str = "fs";
+const INODE_COUNT_OFFSET: u64 = 1024 + 16;
 /// Every mount slows the start of a container, so unused ones are removed. This is far longer than any caller
 /// takes from asking for a layer to opening it.
 const MAX_IDLE: Duration = Duration::from_secs(3600);
 
-/// How layers with many files are stored: `layer-format` in the daemon configuration.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum LayerFormat {
-    /// Wherever the kernel can mount an image.
-    Erofs,
-    #[default]
-    Directory,
+/// Reads `inos` from the superblock of an image.
+pub(super) fn inode_count(image: &File) -> Result<u64> {
+    let mut count = [0; 8];
+    image.read_exact_at(&mut count, INODE_COUNT_OFFSET)?;
+    Ok(u64::from_le_bytes(count))
 }
 
-impl FromStr for LayerFormat {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self> {
-        match text {
-            "erofs" => Ok(Self::Erofs),
-            "directory" | "auto" => Ok(Self::Directory),
-            _ => Err(Error::invalid("expected directory, erofs or auto")),
-        }
-    }
-}
-
-impl LayerFormat {
-    /// Whether new layers can be images. May create the layer `scratch`, which the caller removes.
-    pub(super) fn uses_images(self, scratch: &Path) -> bool {
-        match self {
-            Self::Erofs => probe(scratch).inspect_err(|error| tracing::warn!(%error, "this host does not support `layer-format: erofs`; storing layers as directories")).is_ok(),
-            Self::Directory => false,
-        }
-    }
-}
-
-/// Mounting a file depends on the kernel's configuration and on the file system of the data root. Support for
-/// xattrs is optional too, and without it, opaque directories and file capabilities would be ignored.
-pub(super) fn probe(layer: &Path) -> Result<()> {
-    fs::create_dir_all(&layer.join(MOUNT_POINT), 0o700)?;
-    ImageWriter::create(
-        &layer.join(IMAGE),
-        Limits::default(),
-        &StreamMonitor::default(),
-    )?
-    .finish()?;
-    match rustix::fs::getxattr(mount(layer)?, "security.orc", &mut [0; 0][..]) {
+/// A kernel may mount an image without its extended attributes, and so ignore opaque directories and file capabilities.
+pub(super) fn check_attributes(tree: &Path) -> Result<()> {
+    match rustix::fs::getxattr(tree, "security.orc", &mut [0; 0][..]) {
         Err(Errno::NODATA) => Ok(()),
         other => other.map(drop).context(|| "read an extended attribute"),
     }
@@ -100,7 +69,7 @@ pub(super) fn is_image(layer: &Path) -> bool {
     has_image(layer) && !layer.join("fs").is_dir()
 }
 
-pub(super) fn has_image(layer: &Path) -> bool {
+fn has_image(layer: &Path) -> bool {
     layer.join(IMAGE).is_file()
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! <directory>/<hex>/fs          the layer's files, used as an overlayfs lower directory; or
-//! <directory>/<hex>/layer.erofs the same as one image, which is mounted on `mnt` beside it
+//! <directory>/<hex>/layer.erofs the same as one image, mounted on `mnt` until it is converted
 //! <directory>/<hex>/facts.json  the layer's metadata, such as its size
 //! <directory>/.new-*            being unpacked; removed after a crash
 //! <directory>/.gone-*           pending deletion; removed after a crash
@@ -13,7 +13,7 @@
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{CWD, RenameFlags};
@@ -28,7 +28,7 @@ use orc_notation::digest::Digest;
 use crate::pack::adopt;
 use crate::pack::layer::{PackStats, RootAttrs};
 use crate::store::catalog::Layer;
-use crate::store::layer_mounts::{self, IMAGE, LayerFormat, LayerMounts, MOUNT_POINT};
+use crate::store::layer_mounts::{self, IMAGE, LayerMounts, MOUNT_POINT};
 use crate::transfer::flight::{Flight, Flights};
 use crate::unpack::layer::{Options, Origin, Unpacked, unpack};
 use orc_archive::limits::Limits;
@@ -44,8 +44,6 @@ const DIRECTORY_FORMAT: Format = Format {
     version: 1,
     ..FORMAT
 };
-/// Creating fewer files than this takes too little time to be worth a mount.
-const MIN_IMAGE_ENTRIES: u64 = 1000;
 /// The time that a caller without a container or an ingest has to open the path from [`Layers::tree`].
 const OPEN_GRACE: Duration = Duration::from_secs(10);
 const STAGING_PREFIX: &str = ".new-";
@@ -60,9 +58,6 @@ pub struct Layers {
     locks: Arc<Flights<Digest>>,
     /// The limits applied to every archive that this store unpacks.
     pub limits: Limits,
-    pub(crate) format: LayerFormat,
-    pub(crate) min_image_entries: u64,
-    uses_images: Arc<OnceLock<bool>>,
     mounts: Arc<LayerMounts>,
 }
 
@@ -84,12 +79,8 @@ pub(crate) struct StagedLayer {
 
 impl StagedLayer {
     /// The directory with the layer's files.
-    pub(crate) fn tree(&self) -> Result<PathBuf> {
-        if layer_mounts::has_image(&self.stage.0) {
-            layer_mounts::mount(&self.stage.0)
-        } else {
-            Ok(self.stage.0.join("fs"))
-        }
+    pub(crate) fn tree(&self) -> PathBuf {
+        self.stage.0.join("fs")
     }
 
     pub(crate) fn metadata(&self) -> Result<LayerMetadata> {
@@ -119,9 +110,6 @@ impl Layers {
             directory: directory.into(),
             locks: Arc::default(),
             limits: Limits::default(),
-            format: LayerFormat::Directory,
-            min_image_entries: MIN_IMAGE_ENTRIES,
-            uses_images: Arc::default(),
             mounts: Arc::default(),
         })
     }
@@ -139,10 +127,6 @@ impl Layers {
         self.directory.join(diff_id.hex()).join(IMAGE)
     }
 
-    pub(super) fn can_mount_images(&self) -> bool {
-        layer_mounts::probe(&StagingDir(self.unique_path(STAGING_PREFIX)).0).is_ok()
-    }
-
     /// Removes the image of a layer that also has a directory, unless a caller may be about to open it.
     pub(super) fn remove_image(&self, diff_id: &Digest) -> Result<()> {
         let layer = self.directory.join(diff_id.hex());
@@ -158,14 +142,6 @@ impl Layers {
         layer_mounts::unmount(&layer)?;
         removal::remove_tree(&layer.join(MOUNT_POINT))?;
         fs::remove_file(&layer.join(IMAGE))
-    }
-
-    /// Whether new layers with many files become EROFS images.
-    pub(crate) fn uses_images(&self) -> bool {
-        *self.uses_images.get_or_init(|| {
-            self.format
-                .uses_images(&StagingDir(self.unique_path(STAGING_PREFIX)).0)
-        })
     }
 
     /// The directory to use as an overlayfs lower layer. Mounts the layer if it is an image.
@@ -359,7 +335,6 @@ impl Layers {
         fs::create_dir_all(&stage.0, 0o700)
             .and_then(|()| fs::create_dir_all(&tree, 0o755))
             .context(|| format!("create {}", tree.display()))?;
-        let image = stage.0.join(IMAGE);
         let mut options = Options {
             limits: if origin == Origin::Build {
                 Limits::UNCOMPRESSED
@@ -367,25 +342,16 @@ impl Layers {
                 self.limits
             },
             origin,
-            image: self
-                .uses_images()
-                .then_some((&image, self.min_image_entries)),
             monitor,
             progress,
         };
         let unpacked = unpack(source, &tree, &mut options)?;
-        let format = if layer_mounts::has_image(&stage.0) {
-            std::fs::rename(&tree, stage.0.join(MOUNT_POINT))?;
-            FORMAT
-        } else {
-            DIRECTORY_FORMAT
-        };
         let metadata = LayerMetadata {
             size_bytes: unpacked.written.file_bytes,
             has_root: unpacked.written.has_root,
         };
         let path = stage.0.join("facts.json");
-        format.write(&path, &metadata, fs::Durability::Process)?;
+        DIRECTORY_FORMAT.write(&path, &metadata, fs::Durability::Process)?;
         Ok((stage, unpacked))
     }
 

@@ -177,32 +177,10 @@ fn corpus_via_unpacker() {
     assert!(count > 2_000, "{count}");
 }
 
-/// Without the minimum size, every layer starts as an image.
-#[test]
-fn corpus_via_erofs() {
-    let harness = Harness::on_disk();
-    if super::erofs::store(&harness.sentinel.path().join("layers")).is_some() {
-        let mut cases = cases::corpus(&harness.sentinel.outside());
-        // ext4 cannot store it.
-        cases.retain(|case| !case.name.contains("`user.long`"));
-        cases.extend((0..1_500).map(|seed| cases::random(seed, 2 + seed as usize % 2)));
-        run_cases(
-            &harness,
-            reader_by_name("EROFS layer"),
-            &sample("EROFS", cases),
-        );
-    }
-}
-
 #[test]
 fn redirected_directories_keep_their_mtime() {
     let (harness, cases) = (Harness::on_disk(), cases::redirected_directories());
-    for name in [
-        "layer",
-        "EROFS layer",
-        "files into a tree",
-        "files of a build",
-    ] {
+    for name in ["layer", "files into a tree", "files of a build"] {
         run_cases(&harness, reader_by_name(name), &cases);
     }
 }
@@ -290,10 +268,6 @@ fn archive_bombs_are_bounded() {
         .write()
         .unwrap_or_else(PoisonError::into_inner);
     for case in cases {
-        assert_eq!(
-            check_bomb(&Harness::on_disk(), reader_by_name("EROFS layer"), &case),
-            None
-        );
         for reader in READERS.iter().filter(|reader| !reader.rejects_all) {
             assert_eq!(check_bomb(&harness, reader, &case), None);
         }

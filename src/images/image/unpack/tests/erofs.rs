@@ -1,4 +1,4 @@
-//! Compares EROFS layers, as the kernel reads them, with the same layers in directories.
+//! Compares a stored EROFS layer, as the kernel reads it, with the same layer in a directory.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -8,7 +8,6 @@ use orc_hostile::builder::{TarBuilder, tar_builder};
 use orc_notation::digest::Digest;
 
 use crate::store::compare::diff_trees;
-use crate::store::layer_mounts::LayerFormat;
 use crate::store::layers::Layers;
 
 const FIXTURE: &str = concat!(
@@ -16,10 +15,9 @@ const FIXTURE: &str = concat!(
     "/../../../tests/fixtures/layer-2"
 );
 
-/// A store that uses images. `None`, with the test reported as skipped, if this host cannot mount them.
-pub(super) fn store(directory: &Path) -> Option<Layers> {
-    let mut layers = Layers::open(directory).unwrap();
-    layers.format = LayerFormat::Erofs;
+/// `None`, with the test reported as skipped, if this host cannot mount images.
+fn store(directory: &Path) -> Option<Layers> {
+    let layers = Layers::open(directory).unwrap();
     let fixture = directory.join("fixture");
     copy_fixture(&fixture);
     let mounted = crate::store::layer_mounts::mount(&fixture);
@@ -29,7 +27,6 @@ pub(super) fn store(directory: &Path) -> Option<Layers> {
         orc_base::skip_test(&format!("the kernel cannot mount EROFS files: {error}"));
         return None;
     }
-    assert!(layers.uses_images());
     Some(layers)
 }
 
@@ -79,23 +76,6 @@ fn every_type() -> TarBuilder {
         .raw(device(b'6'))
 }
 
-/// Adds names of every length, some of which sort before `.`, and contents around the block and page sizes.
-fn with_files(archive: TarBuilder, count: usize) -> TarBuilder {
-    (0..count).fold(archive, |archive, number| {
-        let name = format!(
-            "d{}/{}{number:x<width$}",
-            number % 3,
-            ["-", "a", "\u{e9}", "~"][number % 4],
-            width = number % 254
-        );
-        let size = [0, 1, 511, 512, 513, 4095, 4096, 9000][number % 8];
-        archive.pax(&[("path", name.as_bytes())]).file(
-            "x",
-            &Vec::from_iter((0..size).map(|index| (index + number) as u8)),
-        )
-    })
-}
-
 /// Unpacks the archive into `layers`, unless it is there, and into a directory.
 fn assert_same_as_directory(layers: &Layers, archive: &[u8]) -> Digest {
     let (other, diff_id) = (
@@ -115,42 +95,6 @@ fn assert_same_as_directory(layers: &Layers, archive: &[u8]) -> Digest {
         plain.metadata(&diff_id).unwrap()
     );
     diff_id
-}
-
-#[test]
-fn only_ordinary_layers_with_many_files_become_images() {
-    let directory = tempfile::tempdir_in("/var/tmp").unwrap();
-    let Some(layers) = store(directory.path()) else {
-        return;
-    };
-    let many = || with_files(every_type(), 1000);
-    for (case, archive, is_image) in [
-        ("ordinary", many().file("zeros", &vec![0; 1 << 20]), true),
-        (
-            "few files",
-            with_files(every_type(), 900).file("zeros", &vec![0; 1 << 20]),
-            false,
-        ),
-        (
-            "a large file first",
-            with_files(tar_builder().file("large", &vec![1; 65 << 20]), 1000),
-            false,
-        ),
-        (
-            "a large hole",
-            many().file("lastlog", &vec![0; 17 << 20]),
-            false,
-        ),
-        ("a replaced file", many().file("hard", b"new"), false),
-        (
-            "through a symlink",
-            many().link(b'2', "link", "d0").file("link/f", b"x"),
-            false,
-        ),
-    ] {
-        let diff_id = assert_same_as_directory(&layers, &archive.finish());
-        assert_eq!(layers.is_image(&diff_id), is_image, "{case}");
-    }
 }
 
 #[test]

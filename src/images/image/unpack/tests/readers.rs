@@ -20,7 +20,6 @@ use orc_notation::reference::Reference;
 use crate::archive::import::ImportOptions;
 use crate::image::Image;
 use crate::images::Images;
-use crate::store::layer_mounts::LayerFormat;
 use crate::store::layers::Layers;
 use crate::transfer::pull::PullOptions;
 use crate::unpack::build_input;
@@ -52,16 +51,7 @@ pub(super) struct Reader {
 /// Returns the unpacked directories, topmost first.
 type UnpackFn = fn(&Harness, &[Vec<u8>]) -> Result<Vec<PathBuf>>;
 
-pub(super) const READERS: [Reader; 9] = [
-    Reader {
-        name: "EROFS layer",
-        whiteout_mode: WhiteoutMode::Layer,
-        supports_multiple_layers: true,
-        verifies_digest: true,
-        is_concurrent: false,
-        rejects_all: false,
-        unpack: |harness, streams| unpack_layers(harness, streams, LayerFormat::Erofs),
-    },
+pub(super) const READERS: [Reader; 8] = [
     Reader {
         name: "layer",
         whiteout_mode: WhiteoutMode::Layer,
@@ -69,7 +59,7 @@ pub(super) const READERS: [Reader; 9] = [
         verifies_digest: true,
         is_concurrent: false,
         rejects_all: false,
-        unpack: |harness, streams| unpack_layers(harness, streams, LayerFormat::Directory),
+        unpack: unpack_layers,
     },
     Reader {
         name: "pull",
@@ -294,13 +284,8 @@ fn manifest_and_blobs(config: &[u8], streams: &[Vec<u8>]) -> (Vec<u8>, Vec<Vec<u
     (manifest.to_string().into_bytes(), blobs)
 }
 
-fn unpack_layers(
-    harness: &Harness,
-    streams: &[Vec<u8>],
-    format: LayerFormat,
-) -> Result<Vec<PathBuf>> {
-    let mut store = Layers::open(&harness.sentinel.path().join("layers"))?;
-    (store.format, store.min_image_entries) = (format, 0);
+fn unpack_layers(harness: &Harness, streams: &[Vec<u8>]) -> Result<Vec<PathBuf>> {
+    let store = Layers::open(&harness.sentinel.path().join("layers"))?;
     let mut diff_ids = Vec::new();
     for stream in streams {
         let diff_id = diff_id(stream);
