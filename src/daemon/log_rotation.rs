@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::fs::{SeekFrom, fstat, ftruncate, seek, stat};
 
 const MAX_BYTES: u64 = 10 << 20;
@@ -18,14 +18,14 @@ pub(super) fn enable(path: PathBuf) {
     if let (Ok(open), Ok(named)) = (fstat(io::stderr()), stat(&path))
         && (open.st_dev, open.st_ino) == (named.st_dev, named.st_ino)
     {
-        *LOG.lock().unwrap_or_else(PoisonError::into_inner) = Some(path);
+        *LOG.lock() = Some(path);
     }
 }
 
 /// Writes to standard error. A full log is first copied to `PATH.1` and truncated: the supervisor has it open too,
 /// so it cannot be renamed.
 pub(super) fn write(bytes: &[u8]) -> io::Result<()> {
-    let log = LOG.lock().unwrap_or_else(PoisonError::into_inner);
+    let log = LOG.lock();
     if let Some(path) = &*log
         && let Ok(size @ MAX_BYTES..) = fstat(io::stderr()).map(|file| file.st_size.unsigned_abs())
     {

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use orc_apply::kubeconfig::{self, Access};
 use orc_base::{Error, Result};
@@ -14,6 +13,7 @@ use orc_commands::remote::address::{Address, DOCKER_SOCKET};
 use orc_commands::remote::context::{DEFAULT, Store};
 use orc_commands::remote::endpoint::Endpoint;
 use orc_commands::settings::warn_once;
+use parking_lot::Mutex;
 
 use crate::client_flags::variable;
 use crate::endpoint::DaemonEndpoint;
@@ -128,7 +128,7 @@ impl DaemonEndpoint {
         }
         // The file may be a pipe, which can be read only once.
         static LOADED: Mutex<BTreeMap<PathBuf, Result<Access>>> = Mutex::new(BTreeMap::new());
-        let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = LOADED.lock();
         let access = loaded.entry(file).or_insert_with_key(|file| {
             kubeconfig::access(&kubeconfig::load(std::slice::from_ref(file))?, None)
         });

@@ -4,7 +4,6 @@
 //! anonymously: the image may be public.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 
 use async_trait::async_trait;
 use futures_util::{StreamExt, stream};
@@ -17,6 +16,7 @@ use orc_notation::flags::detach::DetachKeys;
 use orc_notation::reference::Reference;
 use orc_registry::credentials::config_file::{ClientConfig, default_file};
 use orc_terminal::out;
+use parking_lot::Mutex;
 
 use crate::build::base_images;
 
@@ -169,7 +169,7 @@ fn or_warn<T: Default>(result: Result<T>, consequence: &str) -> T {
 /// Prints each distinct warning once.
 pub fn warn_once(warning: &str) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut printed = PRINTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut printed = PRINTED.lock();
     if printed.insert(warning.to_owned()) {
         out::warning(warning);
     }

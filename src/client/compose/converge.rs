@@ -17,7 +17,6 @@ pub(crate) mod wait;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
 
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
@@ -26,9 +25,10 @@ use orc_base::failpoint::failpoint;
 use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::container::stop::StopOptions;
-use orc_host::container::{ContainerSpec, RemoveOptions, SCHEDULE_LABEL};
+use orc_host::container::{ContainerSpec, RemoveOptions};
 use orc_host::image::Progress;
 use orc_host::image::build::{BuildEvent, BuildRequest};
+use parking_lot::Mutex;
 
 use crate::converge::update_monitor::{StepOutcome, UpdateMonitor};
 use crate::converge::wait::ContainerEvents;
@@ -167,9 +167,7 @@ pub async fn execute(
         observer,
     };
     let mut outcome = run_with_events(plan, &context, &changes).await;
-    outcome.provider_outputs = provided
-        .into_inner()
-        .unwrap_or_else(PoisonError::into_inner);
+    outcome.provider_outputs = provided.into_inner();
     outcome
 }
 
@@ -596,8 +594,8 @@ impl<'a> Step<'a> {
     }
 
     fn store_provider_outputs(&self, put: impl FnOnce(&mut ProviderOutputs) -> bool) {
-        let provided = self.context.provider_outputs.lock();
-        let new = put(&mut provided.unwrap_or_else(PoisonError::into_inner));
+        let mut provided = self.context.provider_outputs.lock();
+        let new = put(&mut provided);
         assert!(new, "a provider runs only once per plan");
     }
 

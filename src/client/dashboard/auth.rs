@@ -1,11 +1,11 @@
 //! Access control for the dashboard, which has root-equivalent access to the daemon's host.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
 use orc_base::Id;
+use parking_lot::Mutex;
 use subtle::ConstantTimeEq as _;
 
 use crate::browser::is_launch_peer_allowed;
@@ -42,13 +42,13 @@ impl Authenticator {
     pub(crate) fn launch_url(&self) -> String {
         let path = format!("/launch/{}", Id::random());
         let url = format!("http://{}{path}", self.address);
-        *self.launch.lock().unwrap_or_else(PoisonError::into_inner) = Some(path);
+        *self.launch.lock() = Some(path);
         url
     }
 
     /// Consumes the launch URL if `path` matches and the peer is allowed. Returns the URL to redirect to.
     pub(crate) fn launch(&self, path: &str, peer: SocketAddr) -> Option<String> {
-        let mut launch = self.launch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut launch = self.launch.lock();
         launch
             .take_if(|expected| expected == path && is_launch_peer_allowed(peer, self.address))?;
         Some(self.url())

@@ -4,9 +4,9 @@
 //! shows which have changed. A number is never reused, and says nothing about its value.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use orc_base::{Error, Result};
+use parking_lot::Mutex;
 
 /// Beyond this, all values are forgotten. A page reads its document again within seconds.
 const MAX_BYTES: usize = 64 << 20;
@@ -26,7 +26,7 @@ struct Values {
 impl Vault {
     /// Returns the text that stands for `value`.
     pub(crate) fn store(&self, value: &str) -> String {
-        let values = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let values = &mut *self.0.lock();
         if !values.numbers.contains_key(value) {
             if values.bytes > MAX_BYTES {
                 values.numbers.clear();
@@ -40,7 +40,7 @@ impl Vault {
     }
 
     pub(crate) fn reveal(&self, number: u64) -> Result<String> {
-        let values = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let values = self.0.lock();
         let found = values.numbers.iter().find(|(_, own)| **own == number);
         found
             .map(|(value, _)| value.clone())

@@ -1,7 +1,7 @@
 //! The members of a context group, and the images that one builds for all.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use futures_util::TryStreamExt as _;
 use orc_base::{Context as _, Result};
@@ -11,6 +11,7 @@ use orc_compose::plan::{Action, BuildPolicy, Plan, Up};
 use orc_host::Host;
 use orc_host::swarm::Membership;
 use orc_terminal::out;
+use parking_lot::Mutex;
 
 /// One command's state for a whole group.
 pub struct Group {
@@ -50,7 +51,7 @@ impl Group {
 
     /// Returns an earlier member's equivalent build, or else records this one.
     fn source(&self, build: &Build) -> Option<Build> {
-        let mut builds = self.builds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut builds = self.builds.lock();
         let found = builds
             .iter()
             .find(|other| other.member != build.member && other.has_same_result(build))
@@ -79,11 +80,7 @@ impl Member {
 
     /// A warning for each scheduled service that an earlier member runs too.
     pub fn repeated_schedules(&self, project: &Project) -> Vec<String> {
-        let mut schedules = self
-            .group
-            .schedules
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut schedules = self.group.schedules.lock();
         let services = project.services.values();
         let scheduled = services.filter(|service| service.schedule.is_some());
         Vec::from_iter(scheduled.filter_map(|service| {

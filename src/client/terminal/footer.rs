@@ -4,7 +4,8 @@
 //! [`show`], so it never ends up in a pipe.
 
 use std::io::Write;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::terminal;
 
@@ -28,7 +29,7 @@ pub struct SuspendGuard(MutexGuard<'static, Option<String>>);
 
 /// Erases the footer until the guard is dropped.
 pub(crate) fn suspend() -> SuspendGuard {
-    let footer = FOOTER.lock().unwrap_or_else(PoisonError::into_inner);
+    let footer = FOOTER.lock();
     if footer.is_some() {
         write(ERASE_LINE);
     }

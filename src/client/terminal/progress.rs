@@ -4,7 +4,6 @@
 //! [`Progress::tick`] periodically to keep the timers moving.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
@@ -14,6 +13,7 @@ use orc_compose::events::ResourceEvent;
 use orc_compose::plan::Plan;
 use orc_host::image;
 use orc_host::image::build::BuildEvent;
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
 use crate::build_plain::PlainRenderer;
@@ -123,7 +123,7 @@ impl Progress {
     #[must_use]
     pub fn for_plan(self, plan: &Plan) -> Self {
         if self.shows_compose_events() {
-            self.lock().translator = Translator::new(plan);
+            self.state.lock().translator = Translator::new(plan);
         }
         self
     }
@@ -158,7 +158,7 @@ impl Progress {
     /// Redraws to update the elapsed times.
     pub fn tick(&self) {
         if self.mode == Mode::Tty {
-            self.draw(&mut self.lock(), false);
+            self.draw(&mut self.state.lock(), false);
         }
     }
 
@@ -191,19 +191,15 @@ impl Progress {
     /// Draws the final state.
     pub fn finish(&self) {
         if self.mode == Mode::Tty {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             self.draw(&mut state, true);
             state.drawn_lines = 0;
             state.lines.clear();
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn show_live(&self, event: OperationEvent) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Phase::Warning(text) = &event.phase {
             self.erase(&mut state);
             out::warning(text);
@@ -273,7 +269,7 @@ impl Progress {
     /// Updates a build's state, and prints its lines in plain mode. On failure, prints the failure report in
     /// every mode except JSON.
     fn show_build(&self, event: &OperationEvent) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match &event.phase {
             Phase::Build(build_event) => {
                 let image_name = event.subject.trim_start_matches("Image ");
@@ -315,7 +311,7 @@ impl Progress {
         let Some(layer) = &progress.layer else {
             return status::line(&format!(" {subject} {}", escape::line(&progress.status)));
         };
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let key = (subject.to_owned(), layer.clone());
         if state.layers.get(&key) != Some(&progress.status) {
             state.layers.insert(key, progress.status.clone());
@@ -354,7 +350,7 @@ impl Progress {
         if let Phase::Warning(text) = &event.phase {
             out::warning(text);
         }
-        let events = self.lock().translator.translate(event);
+        let events = self.state.lock().translator.translate(event);
         events.iter().for_each(|event| self.report(event));
     }
 }

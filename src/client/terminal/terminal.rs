@@ -9,10 +9,10 @@ mod unix;
 mod windows;
 
 use std::io::{BufRead, IsTerminal, Read, Write};
-use std::sync::Mutex;
 
 use orc_base::{Context, Result};
 use orc_host::stream::TerminalSize;
+use parking_lot::Mutex;
 
 #[cfg(unix)]
 use self::unix as system;
@@ -79,20 +79,14 @@ pub fn read_password(prompt: &str) -> Result<String> {
 
 /// Restores the original terminal settings, if they were changed.
 pub fn restore() {
-    if let Some(saved) = lock().take() {
+    if let Some(saved) = SAVED_SETTINGS.lock().take() {
         let _ = system::restore(&saved);
     }
 }
 
 fn change_mode(apply: fn(Settings) -> std::io::Result<()>) -> Result<()> {
-    *lock() = Some(system::settings().context(|| "read terminal attributes")?);
+    *SAVED_SETTINGS.lock() = Some(system::settings().context(|| "read terminal attributes")?);
     Ok(apply(system::settings()?)?)
-}
-
-fn lock() -> std::sync::MutexGuard<'static, Option<Settings>> {
-    SAVED_SETTINGS
-        .lock()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 pub fn stdin_is_terminal() -> bool {

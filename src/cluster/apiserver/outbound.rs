@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -13,6 +13,7 @@ use orc_base::{Error, Result, bridge_net};
 use orc_kube::json::text;
 use orc_kube::kinds::SERVICE;
 use orc_kube::{Objects, Target};
+use parking_lot::Mutex;
 use reqwest::{Client, ClientBuilder, Method, RequestBuilder};
 use rustls::client::ResolvesClientCert;
 use serde_json::Value;
@@ -131,7 +132,7 @@ impl Outbound {
 
     pub(crate) fn request(&self, method: Method, endpoint: &Endpoint) -> Result<RequestBuilder> {
         let key = (endpoint.trust.clone(), endpoint.service.clone());
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         if !clients.contains_key(&key) {
             if clients.len() >= MAX_CLIENTS {
                 clients.clear();

@@ -5,8 +5,8 @@
 //! large and mutable, so it is not interned.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::json::{has, items, strings, text};
@@ -44,7 +44,7 @@ pub fn has_condition(status: &Value, name: &str) -> bool {
 
 /// Whether the kinds in the `spec` of a definition can be interned without exceeding [`MAX_INTERNED`].
 pub fn can_intern(spec: &Value) -> bool {
-    let interned = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
+    let interned = INTERNED.lock();
     let versions = items(spec, "versions").iter();
     let new = versions.filter(|version| !interned.contains_key(&key(spec, version)));
     new.count() <= MAX_INTERNED.saturating_sub(interned.len())
@@ -69,7 +69,7 @@ fn key(spec: &Value, version: &Value) -> String {
 
 fn intern(spec: &Value, version: &Value) -> &'static ObjectKind {
     let (names, (status, scale)) = (&spec["names"], subresources(version));
-    let mut interned = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut interned = INTERNED.lock();
     interned.entry(key(spec, version)).or_insert_with(|| {
         let leak = |text: &str| -> &'static str { text.to_owned().leak() };
         let list = |field| -> &'static [&'static str] {

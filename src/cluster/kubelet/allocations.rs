@@ -4,13 +4,13 @@
 //! another never finds that place taken. A terminating pod holds nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use k8s_openapi::api::core::v1::Node;
 use orc_kube::pod_rules::is_static;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::pods::is_active;
 use orc_scheduler::{PodInfo, Resources};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::admission::{self, Rejection};
@@ -28,7 +28,7 @@ pub(crate) struct Allocations(Mutex<Pods>);
 impl Allocations {
     /// Applies a new version of a pod. Higher requests are not granted here, but by [`Allocations::resize`].
     pub(crate) fn observe(&self, desired: &DesiredPod) {
-        let (uid, mut pods) = (desired.pod.uid(), self.lock());
+        let (uid, mut pods) = (desired.pod.uid(), self.0.lock());
         if !is_active(&desired.pod) {
             pods.remove(uid);
             return;
@@ -53,11 +53,11 @@ impl Allocations {
 
     /// Releases what the pods hold that fail the predicate, which gets the UID.
     pub(crate) fn retain(&self, is_kept: impl Fn(&str) -> bool) {
-        self.lock().retain(|uid, _| is_kept(uid));
+        self.0.lock().retain(|uid, _| is_kept(uid));
     }
 
     pub(crate) fn release(&self, uid: &str) {
-        self.lock().remove(uid);
+        self.0.lock().remove(uid);
     }
 
     pub(crate) fn admit(&self, desired: &DesiredPod, node: &Node) -> Result<(), Rejection> {
@@ -88,7 +88,7 @@ impl Allocations {
         desired: &DesiredPod,
         check: impl FnOnce(&[&PodInfo]) -> Result<(), Rejection>,
     ) -> Result<(), Rejection> {
-        let (uid, mut pods) = (desired.pod.uid(), self.lock());
+        let (uid, mut pods) = (desired.pod.uid(), self.0.lock());
         let others = pods.values().flatten().filter(|other| other.uid != uid);
         check(&Vec::from_iter(others))?;
         // The pod may have been deleted meanwhile.
@@ -96,10 +96,6 @@ impl Allocations {
             *entry = Some(PodInfo::new(&desired.pod));
         }
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Pods> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,7 +3,7 @@
 //! A pod is evicted by giving it the phase `Failed`; its worker then stops it. Logs are not counted.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
@@ -16,6 +16,7 @@ use orc_host::storage::{DiskUsage, UsageQuery};
 use orc_kube::Quantity;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::pods::EVICTED;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::desired::{DesiredPod, PodContainer, Role};
 use crate::shared::Shared;
@@ -44,7 +45,7 @@ impl DiskLimitedPods {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, PodsByName> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

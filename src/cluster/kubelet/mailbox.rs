@@ -1,9 +1,9 @@
 //! A pod worker's mailbox. Updates are coalesced, so its size is bounded however many arrive.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use orc_host::container::sandbox::Sandbox;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::attempt::Attempt;
@@ -48,29 +48,22 @@ pub(crate) struct Mailbox {
 impl Mailbox {
     /// Modifies the pending updates and wakes the worker.
     pub(crate) fn put(&self, update: impl FnOnce(&mut Inbox)) {
-        update(&mut self.inbox.lock().unwrap_or_else(PoisonError::into_inner));
+        update(&mut self.inbox.lock());
         self.arrived.notify_one();
     }
 
     /// Takes all pending updates.
     pub(crate) fn take(&self) -> Inbox {
-        let inbox = std::mem::take(&mut *self.inbox.lock().unwrap_or_else(PoisonError::into_inner));
+        let inbox = std::mem::take(&mut *self.inbox.lock());
         if inbox.desired.is_some() {
-            self.desired
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone_from(&inbox.desired);
+            self.desired.lock().clone_from(&inbox.desired);
         }
         inbox
     }
 
     /// Gives a worker that replaces another what it would get when the agent starts.
     pub(crate) fn replay(&self, observed: Option<ObservedPod>) {
-        let last = self
-            .desired
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let last = self.desired.lock().take();
         self.put(|inbox| {
             inbox.desired = inbox.desired.take().or(last);
             inbox.observed = observed;

@@ -1,11 +1,12 @@
 //! The registry of pod workers: spawns one per pod, and routes updates to their mailboxes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::duty::Duty;
 use orc_base::task::Tasks;
+use parking_lot::Mutex;
 
 use crate::engine_state;
 use crate::eviction::DiskLimitedPods;
@@ -37,7 +38,7 @@ impl PodWorkers {
 
     /// Sends an update to the pod's worker, spawning one if necessary.
     pub(crate) fn send(&self, uid: &str, update: impl FnOnce(&mut Inbox)) {
-        let mut mailboxes = lock(&self.mailboxes);
+        let mut mailboxes = self.mailboxes.lock();
         if let Some(mailbox) = mailboxes.get(uid) {
             return mailbox.put(update);
         }
@@ -48,33 +49,33 @@ impl PodWorkers {
         let (mailboxes, uid) = (self.mailboxes.clone(), uid.to_owned());
         self.workers.spawn("pod", async move {
             run_worker(&shared, &uid, &mailbox).await;
-            lock(&mailboxes).remove(&uid);
+            mailboxes.lock().remove(&uid);
         });
     }
 
     /// Sends an update to the pod's worker, if it has one.
     pub(crate) fn send_if_present(&self, uid: &str, update: impl FnOnce(&mut Inbox)) {
-        if let Some(mailbox) = lock(&self.mailboxes).get(uid) {
+        if let Some(mailbox) = self.mailboxes.lock().get(uid) {
             mailbox.put(update);
         }
     }
 
     /// Sends an update to all existing workers.
     pub(crate) fn broadcast(&self, update: impl Fn(&mut Inbox)) {
-        for mailbox in lock(&self.mailboxes).values() {
+        for mailbox in self.mailboxes.lock().values() {
             mailbox.put(&update);
         }
     }
 
     /// Whether the pod has a worker.
     pub(crate) fn contains(&self, uid: &str) -> bool {
-        lock(&self.mailboxes).contains_key(uid)
+        self.mailboxes.lock().contains_key(uid)
     }
 
     /// Terminates every pod whose UID fails the predicate.
     pub(crate) fn retain(&self, is_wanted: impl Fn(&str) -> bool) {
         let since = self.shared.now();
-        for (uid, mailbox) in lock(&self.mailboxes).iter() {
+        for (uid, mailbox) in self.mailboxes.lock().iter() {
             if !is_wanted(uid) {
                 let is_deleted = orc_kube::pod_rules::is_static(uid);
                 mailbox.put(|mailbox| {
@@ -101,8 +102,4 @@ async fn run_worker(shared: &Arc<Shared>, uid: &str, mailbox: &Arc<Mailbox>) {
         }
     };
     Duty::new("pod-worker", RETRY_DELAY).retry(start).await;
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

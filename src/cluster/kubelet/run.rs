@@ -1,6 +1,6 @@
 //! The [`Agent`] type, which spawns and owns the agent's background tasks.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::duty::{Duty, supervise};
@@ -8,6 +8,7 @@ use orc_base::task::Tasks;
 use orc_base::{Error, Result, Time};
 use orc_host::Host;
 use orc_reconcile::events::EventQueue;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use crate::config::{AgentDeps, Manifests};
@@ -42,11 +43,7 @@ impl Agent {
     ///
     /// `manifests` must be resent periodically: a changed static pod starts only once the old one is gone.
     pub async fn run(&self, manifests: mpsc::Receiver<Manifests>) -> Result<()> {
-        let event_receiver = self
-            .event_receiver
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let event_receiver = self.event_receiver.lock().take();
         let event_receiver =
             event_receiver.ok_or_else(|| Error::conflict("the node agent is already running"))?;
         let shared = &self.shared;

@@ -2,7 +2,7 @@
 //! and the Event queue.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use orc_base::Time;
@@ -11,6 +11,7 @@ use orc_reconcile::events::Origin;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::EventSpec;
 use orc_reconcile::reference::Ref;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
@@ -81,32 +82,26 @@ impl Shared {
 
     /// By UID.
     pub(crate) fn pods(&self) -> MutexGuard<'_, BTreeMap<String, PodSnapshot>> {
-        self.pods.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pods.lock()
     }
 
     pub(crate) fn capacity(&self) -> Capacity {
-        *self.capacity.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.capacity.lock()
     }
 
     pub(crate) fn set_capacity(&self, capacity: Capacity) {
-        *self.capacity.lock().unwrap_or_else(PoisonError::into_inner) = capacity;
+        *self.capacity.lock() = capacity;
     }
 
     /// Keeps a pressure condition set after an eviction: until `until`, or with `None` until the next call.
     pub(crate) fn hold_pressure(&self, resource: Resource, until: Option<Instant>) {
-        let mut held = self
-            .held_pressure
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held_pressure.lock();
         held.insert(resource, until);
     }
 
     /// Whether the node reports pressure.
     pub(crate) fn has_pressure(&self, resource: Resource, info: &Info) -> bool {
-        let held = self
-            .held_pressure
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let held = self.held_pressure.lock();
         self.deps.settings.limits.has_pressure(resource, info)
             || held
                 .get(&resource)
@@ -115,7 +110,7 @@ impl Shared {
 
     /// Caches a Service, or removes it if `service` is `None`.
     pub(crate) fn set_service(&self, namespace: &str, name: &str, service: Option<Service>) {
-        let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut services = self.services.lock();
         let key = (namespace.to_owned(), name.to_owned());
         match service {
             Some(service) => services.insert(key, Arc::new(service)),
@@ -126,7 +121,7 @@ impl Shared {
     /// The names of the Services that select a pod, or whose endpoints are not managed by a selector.
     /// A terminating Service is left out, because its slices are no longer updated.
     pub(crate) fn possible_services(&self, pod: &Pod) -> Vec<String> {
-        let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let services = self.services.lock();
         let matching = services.iter().filter(|((namespace, _), service)| {
             let mut selector = service
                 .spec
@@ -143,7 +138,7 @@ impl Shared {
     /// The Service environment variables for a pod.
     pub(crate) fn service_links(&self, desired: &DesiredPod) -> BTreeMap<String, String> {
         let enabled = desired.spec().enable_service_links != Some(false);
-        let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let services = self.services.lock();
         let all = services.values().map(|service| &**service);
         service_links(all, desired.pod.namespace(), enabled)
     }

@@ -1,6 +1,6 @@
 //! The `orc_node_condition` metric. A manager reports all nodes, and a worker only itself.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::duty::Duty;
@@ -8,6 +8,7 @@ use orc_base::metrics::Collector;
 use orc_kube::json::text;
 use orc_kube::kinds::NODE;
 use orc_kube::{FieldSelector, ListOptions, Objects, Scope};
+use parking_lot::Mutex;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -27,7 +28,7 @@ impl Collector for Conditions {
         let help = "1 if a condition of a node is true, by node and condition. All but Ready are problems. A worker reports only its own.";
         let mut family =
             encoder.encode_descriptor("orc_node_condition", help, None, MetricType::Gauge)?;
-        for (labels, is_true) in &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        for (labels, is_true) in &*self.0.lock() {
             ConstGauge::new(i64::from(*is_true)).encode(family.encode_family(labels)?)?;
         }
         Ok(())
@@ -35,7 +36,7 @@ impl Collector for Conditions {
 }
 
 fn publish(series: Series) {
-    *CONDITIONS.0.lock().unwrap_or_else(PoisonError::into_inner) = series;
+    *CONDITIONS.0.lock() = series;
 }
 
 struct ClearOnDrop;

@@ -7,7 +7,7 @@ mod tls;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use orc_apiserver::join::{JoinResponse, ListenAddress, Manager};
 use orc_base::fs::{self, Durability};
@@ -17,6 +17,7 @@ use orc_kube::pki::identity::Role;
 use orc_kube::pki::reloadable::ReloadableCert;
 use orc_kube::pki::trust::TrustStore;
 use orc_store::{KeySource, NodeId, SecretKey};
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -146,10 +147,7 @@ impl Identity {
     }
 
     pub(crate) fn record(&self) -> MemberRecord {
-        self.record
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.record.read().clone()
     }
 
     pub(crate) fn clock(&self) -> Arc<dyn Clock> {
@@ -175,7 +173,7 @@ impl Identity {
 
     /// Writes the change to disk before applying it in memory.
     pub(crate) fn update(&self, change: impl FnOnce(&mut MemberRecord)) -> Result<()> {
-        let mut record = self.record.write().unwrap_or_else(PoisonError::into_inner);
+        let mut record = self.record.write();
         let mut next = record.clone();
         change(&mut next);
         write(&self.path, &mut next)?;
@@ -192,18 +190,12 @@ impl Identity {
     }
 
     pub(crate) fn set_local_address(&self, address: SocketAddr) {
-        *self
-            .local_address
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = Some(address);
+        *self.local_address.write() = Some(address);
     }
 
     /// The address at which this node connects to itself, even if its advertised address is gone.
     pub(crate) fn local_address(&self) -> SocketAddr {
-        let local = *self
-            .local_address
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let local = *self.local_address.read();
         local.unwrap_or_else(|| self.record().join_response.address)
     }
 
@@ -222,7 +214,7 @@ impl Identity {
     }
 
     pub(crate) fn set_nodes(&self, nodes: KnownNodes) {
-        *self.nodes.write().unwrap_or_else(PoisonError::into_inner) = Some(nodes);
+        *self.nodes.write() = Some(nodes);
     }
 }
 

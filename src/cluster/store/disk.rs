@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Context as _, Error, Result, fs};
+use parking_lot::Mutex;
 
 /// How long to wait for another process to release the directory lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -123,10 +124,7 @@ impl Directory {
         name: &str,
         operation: impl FnOnce(&mut OpenFile) -> Result<T>,
     ) -> Result<T> {
-        let mut open = self
-            .open_files
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open_files.lock();
         if !open.contains_key(name) {
             let file = OpenOptions::new()
                 .write(true)
@@ -144,14 +142,11 @@ impl Directory {
         }
         let file = open[name].clone();
         drop(open);
-        operation(&mut file.lock().unwrap_or_else(PoisonError::into_inner))
+        operation(&mut file.lock())
     }
 
     fn close(&self, name: &str) {
-        let mut open = self
-            .open_files
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open_files.lock();
         open.remove(name);
     }
 
@@ -234,7 +229,7 @@ fn files_are_locked_independently() {
     let parent = tempfile::tempdir().unwrap();
     let disk = Directory::open(&parent.path().join("store")).unwrap();
     disk.write("log", 0, b"entry").unwrap();
-    let is_unlocked = disk.with_file("snapshot", |_| Ok(disk.open_files.try_lock().is_ok()));
+    let is_unlocked = disk.with_file("snapshot", |_| Ok(disk.open_files.try_lock().is_some()));
     assert!(is_unlocked.unwrap());
     let needs_directory_sync = || {
         disk.with_file("log", |open| Ok(open.needs_dir_sync))

@@ -1,11 +1,12 @@
 //! An in-process fake of the transport, for tests.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use orc_base::{Error, Result};
+use parking_lot::RwLock;
 
 use crate::raft::RaftStore;
 use crate::transport::{NodeId, Peer, Transport};
@@ -32,25 +33,25 @@ impl Loopback {
 
     /// Makes a member reachable.
     pub fn connect(&self, node: NodeId, store: RaftStore) {
-        let mut endpoints = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut endpoints = self.0.write();
         endpoints.insert(node, Endpoint::Online(store));
     }
 
     /// Simulates a power failure: calls to and from the member never complete.
     pub fn blackhole(&self, node: NodeId) {
-        let mut endpoints = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut endpoints = self.0.write();
         endpoints.insert(node, Endpoint::Unresponsive);
     }
 
     /// Disconnects a member in both directions. Calls in flight fail too.
     pub fn disconnect(&self, node: NodeId) {
-        let mut endpoints = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut endpoints = self.0.write();
         endpoints.remove(&node);
     }
 
     async fn find(&self, node: NodeId) -> Option<RaftStore> {
         let found = {
-            let endpoints = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            let endpoints = self.0.read();
             endpoints.get(&node).cloned()
         };
         match found? {

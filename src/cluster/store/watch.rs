@@ -5,12 +5,13 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use orc_base::{Error, Result};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::oneshot;
 
 use crate::map::Map;
@@ -32,7 +33,7 @@ struct State {
 
 impl State {
     fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiters.lock()
     }
 }
 
@@ -56,20 +57,12 @@ impl SharedMap {
     }
 
     pub(crate) fn read<T>(&self, f: impl FnOnce(&Map) -> T) -> T {
-        f(&self
-            .state
-            .map
-            .read()
-            .unwrap_or_else(PoisonError::into_inner))
+        f(&self.state.map.read())
     }
 
     /// Modifies the map and wakes the affected watchers.
     pub(crate) fn write<T>(&self, change: impl FnOnce(&mut Map) -> T) -> T {
-        let mut map = self
-            .state
-            .map
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.state.map.write();
         let before = map.revision();
         let result = change(&mut map);
         let mut waiters = self.state.waiters();
@@ -92,9 +85,8 @@ impl SharedMap {
             && !self.read(|map| map.has_index(&hint.index))
         {
             // Bypass `Self::write`, which could publish its revision after a newer one.
-            let map = self.state.map.write();
-            map.unwrap_or_else(PoisonError::into_inner)
-                .add_index(&hint.index);
+            let mut map = self.state.map.write();
+            map.add_index(&hint.index);
         }
         self.read(|map| map.list(range, at))
     }
@@ -188,7 +180,7 @@ impl Cursor {
                 .map_err(closed_error)?;
         }
         let state = self.state.upgrade().ok_or_else(|| closed_error(()))?;
-        let map = state.map.read().unwrap_or_else(PoisonError::into_inner);
+        let map = state.map.read();
         let mut from = self.position;
         if let Some(waiting) = &mut self.waiting {
             let woken = woken.or_else(|| waiting.try_recv().ok());

@@ -9,10 +9,10 @@
 //! regardless of the number of layers. A larger window waits for exclusive use.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use orc_base::{Error, Kind, Result};
+use parking_lot::{Condvar, Mutex};
 
 use crate::compression::Compression;
 use crate::limits::MAX_WINDOW_LOG;
@@ -102,21 +102,14 @@ impl Semaphore {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, u8> {
-        self.available
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Needs no timeout: a holder finishes when its source ends or hits its own stall timeout.
     fn acquire(&self, count: u8, cancelled: &AtomicBool) -> Result<Permit<'_>> {
-        let mut available = self.lock();
+        let mut available = self.available.lock();
         while *available < count {
             if cancelled.load(Ordering::Relaxed) {
                 return Err(Error::new(Kind::Timeout, "unpacking was cancelled"));
             }
-            let waited = self.released.wait_timeout(available, CANCEL_POLL_INTERVAL);
-            available = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.released.wait_for(&mut available, CANCEL_POLL_INTERVAL);
         }
         *available -= count;
         Ok(Permit {
@@ -128,7 +121,7 @@ impl Semaphore {
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        *self.semaphore.lock() += self.count;
+        *self.semaphore.available.lock() += self.count;
         self.semaphore.released.notify_all();
     }
 }

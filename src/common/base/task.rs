@@ -1,8 +1,8 @@
 //! Background work that ends with its owner.
 
 use std::future::Future;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::error::{Error, Result};
@@ -24,10 +24,7 @@ impl Tasks {
 
     /// Starts work that runs once, or that has its own [`Duty`](crate::duty::Duty). A panic is logged under `name`.
     pub fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-        let mut set = self
-            .0
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut set = self.0.lock();
         while set.try_join_next().is_some() {}
         set.spawn(async move {
             let work = tokio::spawn(work);

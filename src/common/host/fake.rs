@@ -20,11 +20,12 @@ mod volumes;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream;
 use orc_base::{Clock, Error, Id, Result};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
 
@@ -174,7 +175,7 @@ impl FakeHost {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, HostState> {
-        self.world.lock().unwrap_or_else(PoisonError::into_inner)
+        self.world.lock()
     }
 
     pub(crate) fn wake(&self) {

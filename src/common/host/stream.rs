@@ -107,7 +107,7 @@ pub fn lease<T: Send + 'static>(item: T, guard: impl Send + 'static) -> Stream<T
 pub struct Lease<T> {
     pub value: T,
     /// In a mutex because a stream is not `Sync`.
-    _stream: std::sync::Mutex<Stream<T>>,
+    _stream: parking_lot::Mutex<Stream<T>>,
 }
 
 impl<T> Lease<T> {

@@ -1,11 +1,11 @@
 //! The identity CA of a host or cluster. Section numbers refer to the X509-SVID specification.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use orc_base::dirs::Dirs;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context as _, Error, Id, Kind, Result, Time};
+use parking_lot::Mutex;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType, SubjectPublicKeyInfo,
@@ -65,7 +65,7 @@ impl CertificateAuthority {
     /// Loads or creates the CA for a host's own containers. Blocking.
     pub fn for_host(dirs: &Dirs) -> Result<Self> {
         static CREATION: Mutex<()> = Mutex::new(());
-        let _guard = CREATION.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = CREATION.lock();
         let path = dirs.data().join("identity-ca.pem");
         let text = match fs::read_limited(&path, MAX_FILE_BYTES) {
             Err(error) if error.kind() == Kind::NotFound => {

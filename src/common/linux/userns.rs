@@ -5,9 +5,9 @@ use std::ffi::{c_int, c_void};
 use std::fmt;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::{PoisonError, RwLock};
 
 use orc_base::{Context, Result};
+use parking_lot::RwLock;
 use rustix::fs::{FileType, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions};
@@ -132,7 +132,7 @@ static CURRENT: RwLock<Option<Option<&'static IdMaps>>> = RwLock::new(None);
 /// The ID maps of this process, or `None` if all host IDs are mapped. A forked child inherits the cached
 /// value.
 pub fn current() -> Option<&'static IdMaps> {
-    let cached = *CURRENT.read().unwrap_or_else(PoisonError::into_inner);
+    let cached = *CURRENT.read();
     cached.unwrap_or_else(refresh)
 }
 
@@ -145,7 +145,7 @@ pub fn refresh() -> Option<&'static IdMaps> {
         }
         _ => None,
     };
-    *CURRENT.write().unwrap_or_else(PoisonError::into_inner) = Some(maps);
+    *CURRENT.write() = Some(maps);
     maps
 }
 

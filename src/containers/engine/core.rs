@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use orc_base::task::Tasks;
 pub(crate) use orc_base::task::blocking;
@@ -21,6 +21,7 @@ use orc_host::system::proxy::Proxies;
 use orc_image::images::Images;
 use orc_net::Net;
 use orc_runtime::Runtime;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::builder::running_builds::RunningBuilds;
@@ -129,10 +130,7 @@ impl Core {
     }
 
     pub(crate) fn project_lock(&self, project: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self
-            .project_locks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.project_locks.lock();
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         Arc::clone(locks.entry(project.to_owned()).or_default())
     }
@@ -148,11 +146,7 @@ impl Core {
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        let tasks = self
-            .tasks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let tasks = self.tasks.lock().clone();
         if let Some(tasks) = tasks {
             tasks.spawn(name, work);
         }
@@ -160,11 +154,7 @@ impl Core {
 
     /// Cancels all background tasks; containers keep running. Called when the engine is dropped.
     pub(crate) fn close(&self) {
-        let tasks = self
-            .tasks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let tasks = self.tasks.lock().take();
         drop(tasks);
         self.runtime.remove_empty_parent();
     }

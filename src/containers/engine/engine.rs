@@ -2,8 +2,8 @@
 //! as restarts.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use orc_archive::limits::Limits;
@@ -26,6 +26,7 @@ use orc_net::cluster::wireguard;
 use orc_registry::client::config::RegistryConfig;
 use orc_runtime::Runtime;
 use orc_runtime::cgroup::Cgroup;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::builder::running_builds::RunningBuilds;

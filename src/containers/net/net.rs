@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::duty::Duty;
@@ -17,6 +17,7 @@ use orc_base::task::Tasks;
 use orc_base::{Context, Error, Id, Name, Result, bridge_net};
 use orc_host::network::cluster::{Ipv6Prefix, ServicePort};
 use orc_host::network::endpoints::EndpointChanges;
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{Notify, oneshot};
 
@@ -635,7 +636,7 @@ impl Net {
     }
 
     pub(crate) fn registry(&self) -> RwLockReadGuard<'_, Registry> {
-        self.registry.read().unwrap_or_else(PoisonError::into_inner)
+        self.registry.read()
     }
 }
 
@@ -707,7 +708,7 @@ async fn watch_rules(
 /// and the overlay.
 async fn watch_links(mut watch: Watch, registry: Arc<RwLock<Registry>>, worker: Worker<Runner>) {
     let is_ours = |name: &str| {
-        let registry = registry.read().unwrap_or_else(PoisonError::into_inner);
+        let registry = registry.read();
         registry.expects_link(name)
             || name == overlay::CLIENT_INTERFACE
             || name.starts_with(overlay::VXLAN_INTERFACE_PREFIX)

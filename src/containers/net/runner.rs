@@ -17,11 +17,12 @@ mod publish;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd;
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::Arc;
 
 use orc_base::{Context, Error, Id, Kind, Name, Result, bridge_net};
 use orc_host::ingress::policies::Delegation;
 use orc_host::network::policy::PodPolicy;
+use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::sync::oneshot;
 
 use crate::addressing::host_subnets;
@@ -150,9 +151,7 @@ impl Runner {
     }
 
     fn registry(&self) -> RwLockWriteGuard<'_, Registry> {
-        self.registry
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.registry.write()
     }
 
     fn store_sandbox(&self, sandbox: Sandbox) {

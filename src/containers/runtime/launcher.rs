@@ -10,11 +10,11 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use orc_base::{Context, Error, Result};
 use orc_linux::userns::in_user_namespace;
+use parking_lot::Mutex;
 use rustix::fs::CWD;
 use rustix::io::Errno;
 use rustix::mount::OpenTreeFlags;
@@ -65,13 +65,13 @@ impl Launchers {
 
     /// Moves the launcher, and so the shims that it forks later, into `cgroup`.
     pub(crate) fn move_to(&self, cgroup: Cgroup) -> Result<()> {
-        let mut current = self.lock();
+        let mut current = self.current.lock();
         let pid = current.launcher.child.id();
         current.cgroup.insert(cgroup).add_process(pid)
     }
 
     pub(crate) fn cgroup(&self) -> Option<Cgroup> {
-        self.lock().cgroup.clone()
+        self.current.lock().cgroup.clone()
     }
 
     /// Sends a start request, or a ping if `request` is empty, and returns once it was accepted. The shim finds the
@@ -102,7 +102,7 @@ impl Launchers {
                 error = self.replace_when_stalled() => return Err(error),
             };
             if let Some((report, _)) = answer {
-                self.lock().progress += 1;
+                self.current.lock().progress += 1;
                 return match report {
                     Report::Failed(error) => Err(error.into()),
                     _ => Ok(control),
@@ -114,7 +114,7 @@ impl Launchers {
 
     /// Returns false if the socket is full.
     fn send(&self, fds: &[BorrowedFd<'_>]) -> Result<bool> {
-        let mut current = self.lock();
+        let mut current = self.current.lock();
         let mut sent = current.launcher.send(fds);
         if let Err(Errno::PIPE | Errno::CONNRESET) = sent {
             tracing::warn!("the launcher exited unexpectedly; restarting it");
@@ -132,9 +132,9 @@ impl Launchers {
     /// Runs while a request waits, and returns only if it cannot start a launcher.
     async fn replace_when_stalled(&self) -> Error {
         loop {
-            let before = self.lock().progress;
+            let before = self.current.lock().progress;
             tokio::time::sleep(STALL_TIMEOUT).await;
-            let mut current = self.lock();
+            let mut current = self.current.lock();
             if current.progress == before {
                 tracing::warn!("the launcher is not responding; replacing it");
                 if let Err(error) = self.replace(&mut current) {
@@ -154,10 +154,6 @@ impl Launchers {
         // It may be in uninterruptible sleep.
         tokio::task::spawn_blocking(move || drop(previous));
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Current> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,17 +11,16 @@
 use std::io::{Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 
 use orc_base::{Error, Result};
 use orc_linux::root::Root;
 
-use crate::executor::shared::lock;
 use crate::rootfs::overlay::{UpperLayer, mount_overlay};
 use crate::runner::{RunStep, StepMount, StepOutput, StepRunner};
 
@@ -40,7 +39,7 @@ pub(crate) struct FakeRunner {
 #[async_trait]
 impl StepRunner for FakeRunner {
     async fn run(&self, step: &RunStep, output: &StepOutput<'_>) -> Result<i32> {
-        lock(&self.steps).push(step.clone());
+        self.steps.lock().push(step.clone());
         let running = self.running.fetch_add(1, Ordering::SeqCst) + 1;
         self.max_running.fetch_max(running, Ordering::SeqCst);
         let result = run_script(step, output).await;
@@ -49,7 +48,7 @@ impl StepRunner for FakeRunner {
     }
 
     fn settings(&self) -> String {
-        lock(&self.settings).clone()
+        self.settings.lock().clone()
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -19,6 +18,7 @@ use orc_host::image::build_session::{
     BuildResult, BuildSession, Directory, FileFilter, TransferProgress,
 };
 use orc_host::stream::Stream;
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
@@ -79,7 +79,7 @@ impl Client {
 
     /// Takes the result that the builder delivered.
     pub(crate) fn take_result(&self) -> Option<BuildResult> {
-        let mut result = self.result.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut result = self.result.lock();
         result.take()
     }
 
@@ -260,7 +260,7 @@ impl BuildSession for Client {
     }
 
     fn deliver(&self, result: BuildResult) {
-        *self.result.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
+        *self.result.lock() = Some(result);
     }
 }
 

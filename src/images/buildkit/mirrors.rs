@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -23,6 +23,7 @@ use orc_host::image::build_session::{
 };
 use orc_host::progress::Silent;
 use orc_host::stream::{Bytes, Stream};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::io::StreamReader;
 
@@ -48,20 +49,16 @@ impl<T> Default for Registry<T> {
 impl<T> Registry<T> {
     fn insert(&self, value: &Arc<T>) -> Result<Name> {
         let name: Name = Id::random().as_str().parse()?;
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         all.retain(|_, value| value.strong_count() > 0);
         all.insert(name.clone(), Arc::downgrade(value));
         Ok(name)
     }
 
     fn get(&self, kind: &str, name: &Name) -> Result<Arc<T>> {
-        let value = lock(&self.0).get(name).and_then(Weak::upgrade);
+        let value = self.0.lock().get(name).and_then(Weak::upgrade);
         value.ok_or_else(|| Error::not_found(format!("{kind} {name} is not open")))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Whether all announced entries arrived.
@@ -120,7 +117,9 @@ impl Mirrors {
         tar: Stream<Bytes>,
     ) -> Result<()> {
         let open = self.mirrors.get("mirror", name)?;
-        let (mirror, outcome) = lock(&open.pending)
+        let (mirror, outcome) = open
+            .pending
+            .lock()
             .take()
             .ok_or_else(|| Error::conflict(format!("mirror {name} was already updated")))?;
         let directory = open.directory.clone();
@@ -135,7 +134,7 @@ impl Mirrors {
             apply(mirror, update, tar)
         });
         let applied = applied.await;
-        // Outside a session, nothing waits for it.
+        // The build may have been cancelled.
         let _ = outcome.send(applied.clone());
         applied.map(drop)
     }

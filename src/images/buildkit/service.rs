@@ -1,7 +1,7 @@
 //! The entry points: routes gRPC calls, implements the `Control` service, and keeps the sessions.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use orc_docker_api::buildkit::{BuildKit, BuildProgress, Connection, Output, SHAR
 use orc_host::Host;
 use orc_host::image::build::BuildRequest;
 use orc_host::stream::Stream;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
@@ -77,10 +78,7 @@ impl Service {
             "Status" => {
                 let request: StatusRequest = call.message().await?;
                 let updates = self.updates.get(&request.reference).await.map_err(status)?;
-                let queue = updates
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .take();
+                let queue = updates.lock().take();
                 let queue = queue.ok_or_else(|| status("the status is already being read"))?;
                 Ok(receiver_stream(queue).map(Ok).boxed())
             }

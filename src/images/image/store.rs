@@ -47,10 +47,11 @@ pub mod usage;
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use orc_base::clock::SystemClock;
@@ -193,7 +194,7 @@ impl Store {
     /// Starts an ingest. No blob or layer is garbage-collected until the last [`Ingest`] is dropped, so
     /// anything found in the store stays there.
     pub fn begin_ingest(&self) -> Ingest {
-        lock(&self.0.ingests).running += 1;
+        self.0.ingests.lock().running += 1;
         let (ended, wait) = watch::channel(());
         Ingest {
             guard: Arc::new(IngestGuard {
@@ -226,7 +227,7 @@ impl Store {
 
     /// Lists all images in arbitrary order. An image with a corrupt config is logged and skipped.
     pub fn list(&self) -> Result<Vec<Image>> {
-        let ids = lock(&self.0.catalog).ids();
+        let ids = self.0.catalog.lock().ids();
         let mut images = Vec::with_capacity(ids.len());
         for id in ids {
             match self.image(&id) {
@@ -240,14 +241,14 @@ impl Store {
 
     /// Finds an image by name, `name@digest`, ID or ID prefix.
     pub fn find(&self, name: &str) -> Result<Image> {
-        let found = lock(&self.0.catalog).find(name)?;
+        let found = self.0.catalog.lock().find(name)?;
         self.image(found.id())
     }
 
     /// Finds an image and the manifest that `name` refers to.
     pub fn find_manifest(&self, name: &str) -> Result<(Image, Digest)> {
         let (found, manifest) = {
-            let catalog = lock(&self.0.catalog);
+            let catalog = self.0.catalog.lock();
             let found = catalog.find(name)?;
             let manifest = catalog.manifest(&found)?;
             (found, manifest)
@@ -257,39 +258,39 @@ impl Store {
 
     /// Returns the ID of the image with this tag.
     pub fn id_for_tag(&self, reference: &Reference) -> Option<Digest> {
-        lock(&self.0.catalog).id_for_tag(reference).cloned()
+        self.0.catalog.lock().id_for_tag(reference).cloned()
     }
 
     /// Returns the digest of the manifest that a tag refers to.
     pub fn manifest_for_tag(&self, tag: &Reference) -> Option<Digest> {
-        lock(&self.0.catalog).manifest_for_tag(tag).cloned()
+        self.0.catalog.lock().manifest_for_tag(tag).cloned()
     }
 
     /// Lists all tags in arbitrary order.
     pub fn tags(&self) -> Vec<Reference> {
-        lock(&self.0.catalog).tags().cloned().collect()
+        self.0.catalog.lock().tags().cloned().collect()
     }
 
     /// Whether this is the manifest of some image.
     pub fn has_manifest(&self, digest: &Digest) -> bool {
-        lock(&self.0.catalog).has_manifest(digest)
+        self.0.catalog.lock().has_manifest(digest)
     }
 
     /// Whether an image references this blob as its config, manifest or layer.
     pub fn has_blob(&self, digest: &Digest) -> bool {
-        lock(&self.0.catalog).has_blob(digest)
+        self.0.catalog.lock().has_blob(digest)
     }
 
     /// The stored blobs that images reference, and that garbage collection therefore keeps.
     pub fn image_blobs(&self) -> HashSet<Digest> {
-        let (mut blobs, _) = lock(&self.0.catalog).referenced();
+        let (mut blobs, _) = self.0.catalog.lock().referenced();
         blobs.retain(|blob| self.0.content.contains(blob));
         blobs
     }
 
     /// Returns an image's diff IDs, lowest first, without reading its config.
     pub fn diff_ids(&self, id: &Digest) -> Result<Vec<Digest>> {
-        lock(&self.0.catalog).layers(id)
+        self.0.catalog.lock().layers(id)
     }
 
     /// Adds a tag to an image, moving it from any image that has it.
@@ -309,7 +310,7 @@ impl Store {
 
     /// The index of a tag that names a multi-platform image.
     pub fn index_for_tag(&self, tag: &Reference) -> Option<StoredIndex> {
-        lock(&self.0.catalog).index_for_tag(tag).cloned()
+        self.0.catalog.lock().index_for_tag(tag).cloned()
     }
 
     /// Sets or clears the index of an existing tag. The caller holds an [`Ingest`].
@@ -346,7 +347,7 @@ impl Store {
         force: bool,
         in_use: &dyn Fn(&Digest) -> Option<String>,
     ) -> Result<Vec<Removal>> {
-        let id = lock(&self.0.catalog).find(name)?.id().clone();
+        let id = self.0.catalog.lock().find(name)?.id().clone();
         // Called without the lock, because the callback may look up images.
         let user = in_use(&id);
         let (mut removals, orphans) = self.update_catalog(|catalog| {
@@ -374,7 +375,7 @@ impl Store {
     fn image(&self, id: &Digest) -> Result<Image> {
         let config = self.0.content.config(id);
         let config = config.context(|| format!("image {}", id.short()))?;
-        lock(&self.0.catalog).image(id, config)
+        self.0.catalog.lock().image(id, config)
     }
 
     fn new_image(&self, commit: &Commit<'_>) -> Result<NewImage> {
@@ -408,7 +409,7 @@ impl Store {
 
     /// Applies a change to a copy of the catalog, and adopts the copy only after it has been written.
     fn update_catalog<T>(&self, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
-        let mut catalog = lock(&self.0.catalog);
+        let mut catalog = self.0.catalog.lock();
         let mut changed = catalog.clone();
         let result = change(&mut changed)?;
         if changed != *catalog {
@@ -431,7 +432,7 @@ impl Store {
 
     /// Allocates the reserved disk space, or releases it if there are no images to remove.
     fn update_reserve(&self) {
-        match lock(&self.0.catalog).ids().is_empty() {
+        match self.0.catalog.lock().ids().is_empty() {
             true => self.0.reserve.release(),
             false => self.0.reserve.allocate(self.metadata_bytes()),
         }
@@ -457,7 +458,7 @@ impl Store {
 
     /// Collects garbage now, or when the last ingest ends.
     fn collect_garbage(&self, mode: GcMode) -> Result<()> {
-        let mut ingests = lock(&self.0.ingests);
+        let mut ingests = self.0.ingests.lock();
         if ingests.running > 0 {
             ingests.pending_gc = ingests.pending_gc.max(Some(mode));
             return Ok(());
@@ -501,7 +502,7 @@ impl Store {
 
     /// The garbage collection roots: blobs and layers referenced by an image or the build cache.
     fn gc_roots(&self) -> (HashSet<Digest>, HashSet<Digest>) {
-        let (mut blobs, mut layers) = lock(&self.0.catalog).referenced();
+        let (mut blobs, mut layers) = self.0.catalog.lock().referenced();
         let (cached_blobs, cached_layers) = self.cache_gc_roots();
         blobs.extend(cached_blobs);
         layers.extend(cached_layers);
@@ -533,13 +534,13 @@ impl Store {
 
     /// Schedules a garbage collection for when the last ingest ends.
     fn schedule_gc(&self, mode: GcMode) {
-        let mut ingests = lock(&self.0.ingests);
+        let mut ingests = self.0.ingests.lock();
         ingests.pending_gc = ingests.pending_gc.max(Some(mode));
     }
 
     fn end_ingest(&self) -> Result<()> {
         let pending = {
-            let mut ingests = lock(&self.0.ingests);
+            let mut ingests = self.0.ingests.lock();
             ingests.running -= 1;
             if ingests.running > 0 {
                 return Ok(());
@@ -647,8 +648,4 @@ fn load_catalog(file: &CatalogFile, content: &Content, layers: &Layers) -> Resul
     file.quarantine()?;
     file.write(&catalog)?;
     Ok(catalog)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

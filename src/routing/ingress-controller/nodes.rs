@@ -1,13 +1,14 @@
 //! Pushes the route table to each node and collects the nodes' traffic metrics.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use orc_base::Error;
 use orc_base::task::Tasks;
-use orc_base::{Error, Kind};
 use orc_host::ingress::traffic::Traffic;
 use orc_host::ingress::{ClusterRoutes, Ingress, RouteReport, SyncReply, SyncRequest};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -53,7 +54,7 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn reports(&self) -> MutexGuard<'_, BTreeMap<String, Report>> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reports.lock()
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use orc_base::Result;
+use parking_lot::Mutex;
 
 use crate::load::files::{Files, PathKind};
 use crate::yaml::node::{Map, Node, Span, Value};
@@ -24,16 +24,14 @@ impl<'a> RecordingFiles<'a> {
     }
 
     pub(crate) fn into_texts(self) -> BTreeMap<PathBuf, String> {
-        self.texts
-            .into_inner()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.texts.into_inner()
     }
 }
 
 impl Files for RecordingFiles<'_> {
     fn read(&self, path: &Path) -> Result<String> {
         let text = self.files.read(path)?;
-        let mut texts = self.texts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut texts = self.texts.lock();
         texts.insert(path.to_path_buf(), text.clone());
         Ok(text)
     }

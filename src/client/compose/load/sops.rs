@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use orc_base::{Context, Error, Result};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::load::files::{self, MAX_FILE_BYTES};
@@ -109,7 +109,7 @@ impl<'a> Encrypted<'a> {
         let describe = || format!("decrypt {}", self.path.display());
         let input = self.format().context(describe)?;
         let key = (output.unwrap_or(input), self.text.clone());
-        let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = CACHE.lock();
         if let Some(content) = cache.get(&key) {
             return Ok(content.clone());
         }

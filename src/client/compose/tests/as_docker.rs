@@ -1,11 +1,11 @@
 //! Plans and progress events of `docker compose`. The expected events are those of Compose 5.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use orc_host::container::Mount;
 use orc_host::fake::FakeHost;
 use orc_host::image::Progress;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::support::{fake_host, observed_state, plan_of, project, project_up, up};
@@ -26,7 +26,7 @@ struct Recorder(Mutex<(Translator, Vec<ResourceEvent>)>);
 
 impl Observer for Recorder {
     fn event(&self, event: OperationEvent) {
-        let (translator, events) = &mut *self.0.lock().unwrap();
+        let (translator, events) = &mut *self.0.lock();
         events.extend(translator.translate(&event));
     }
 }
@@ -45,7 +45,7 @@ async fn events(host: &FakeHost, text: &str, goal: &Goal) -> String {
     let recorder = Recorder(Mutex::new((Translator::new(&plan), first)));
     converge(&plan, host, &recorder).await.unwrap();
     let mut texts: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for event in recorder.0.into_inner().unwrap().1 {
+    for event in recorder.0.into_inner().1 {
         texts.entry(event.id).or_default().push(event.text);
     }
     let objects = texts.iter().map(|(id, texts)| {

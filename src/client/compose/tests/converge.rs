@@ -1,12 +1,12 @@
 //! Plan execution: ordering, waiting for dependencies, and failures.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use orc_base::Kind;
 use orc_host::Containers as _;
 use orc_host::container::{Content, FileSource, HealthStatus, InjectedFile};
 use orc_host::image::ImageConfig;
+use parking_lot::Mutex;
 
 use super::support::{fake_host, observed_state, plan_and_apply, plan_of, project, project_up, up};
 use crate::converge::{Observer, OperationEvent, Phase, converge};
@@ -17,13 +17,13 @@ struct EventRecorder(Mutex<Vec<OperationEvent>>);
 
 impl Observer for EventRecorder {
     fn event(&self, event: OperationEvent) {
-        self.0.lock().unwrap().push(event);
+        self.0.lock().push(event);
     }
 }
 
 impl EventRecorder {
     fn lines(&self) -> Vec<String> {
-        let events = self.0.lock().unwrap();
+        let events = self.0.lock();
         events
             .iter()
             .map(|event| format!("{} {}", event.subject, event.text))
@@ -31,7 +31,7 @@ impl EventRecorder {
     }
 
     fn failures(&self) -> Vec<String> {
-        let events = self.0.lock().unwrap();
+        let events = self.0.lock();
         events
             .iter()
             .filter_map(|event| match &event.phase {

@@ -1,10 +1,9 @@
 //! Lifecycle hooks: golden plans, output and failure handling.
 
-use std::sync::Mutex;
-
 use orc_base::Kind;
 use orc_host::Containers as _;
 use orc_host::container::ContainerFilter;
+use parking_lot::Mutex;
 
 use super::support::{
     assert_plan, fake_host, load_with, options, plan_and_apply, plan_of, project, project_up, up,
@@ -135,7 +134,7 @@ struct OutputRecorder(Mutex<Vec<String>>);
 impl Observer for OutputRecorder {
     fn event(&self, event: OperationEvent) {
         if let Phase::Output { service, line } = event.phase {
-            self.0.lock().unwrap().push(format!("{service} | {line}"));
+            self.0.lock().push(format!("{service} | {line}"));
         }
     }
 }
@@ -153,10 +152,7 @@ async fn hook_output_is_reported_and_failure_aborts_up() {
         error.to_string(),
         "post_start 2 of demo-a-1: exited with code 3: broken"
     );
-    assert_eq!(
-        *output.0.lock().unwrap(),
-        ["a | one", "a | half", "a | broken"]
-    );
+    assert_eq!(*output.0.lock(), ["a | one", "a | half", "a | broken"]);
     for (name, state) in [("demo-a-1", "running"), ("demo-b-1", "created")] {
         let container = host.inspect_container(name).await.unwrap();
         assert_eq!(container.state.as_str(), state);

@@ -2,13 +2,13 @@
 //! output is applied.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use futures_util::future::BoxFuture;
 use orc_base::{Error, Kind, Result};
 use orc_host::Containers as _;
 use orc_host::container::ContainerFilter;
 use orc_host::fake::FakeHost;
+use parking_lot::Mutex;
 
 use super::support::{assert_plan, fake_host, observed_state, plan_of, project, up};
 use crate::converge::{NoopObserver, Observer, OperationEvent, Phase, converge_with_providers};
@@ -37,7 +37,7 @@ impl FakePrograms {
     }
 
     fn calls(&self) -> Vec<String> {
-        std::mem::take(&mut *self.calls.lock().unwrap())
+        std::mem::take(&mut *self.calls.lock())
     }
 }
 
@@ -48,7 +48,7 @@ impl ProgramRunner for FakePrograms {
         on_line: &'a mut (dyn FnMut(&str) -> Result<()> + Send),
     ) -> BoxFuture<'a, Result<()>> {
         let line = format!("{} {}", call.program, call.arguments.join(" "));
-        self.calls.lock().unwrap().push(line.clone());
+        self.calls.lock().push(line.clone());
         let script = self
             .lines
             .iter()
@@ -344,10 +344,7 @@ impl Observer for ProgressRecorder {
             Phase::Done => event.text,
             _ => return,
         };
-        self.0
-            .lock()
-            .unwrap()
-            .push(format!("{}: {text}", event.subject));
+        self.0.lock().push(format!("{}: {text}", event.subject));
     }
 }
 
@@ -373,7 +370,7 @@ async fn provider_messages_are_reported_and_failure_aborts_up() {
         let outcome = converge_with_providers(&plan, &host, &programs, &progress).await;
         let error = outcome.result.unwrap_err().to_string();
         assert!(error.starts_with(expected), "{error}");
-        let progress = std::mem::take(&mut *progress.0.lock().unwrap());
+        let progress = std::mem::take(&mut *progress.0.lock());
         assert!(
             progress.contains(&"Provider my-db: half way".to_owned()),
             "{progress:?}"

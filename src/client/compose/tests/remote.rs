@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use orc_base::{Error, Result};
+use parking_lot::Mutex;
 
 use super::support::{PROJECT_DIR, options};
 use crate::load::files::{Files, MemoryFiles, PathKind};
@@ -22,7 +23,7 @@ struct FakeRemotes {
 impl RemoteFetcher for FakeRemotes {
     fn fetch(&self, address: &Address) -> Result<Fetched> {
         let shown = address.redacted();
-        self.fetched.lock().unwrap().push(shown.clone());
+        self.fetched.lock().push(shown.clone());
         let at = self.addresses.iter().position(|known| *known == shown);
         let at = at.ok_or_else(|| Error::not_found(format!("nobody has {shown}")))?;
         let root = PathBuf::from(format!("/cache/{}", at + 1));
@@ -168,7 +169,7 @@ fn remote_include_and_extends_fetch_once() {
     assert_eq!(project.services["other"].image.as_deref(), Some("z"));
     assert!(project.services["a"].environment.contains_key("B"));
     assert_eq!(
-        *remotes.fetched.lock().unwrap(),
+        *remotes.fetched.lock(),
         [ARTIFACT, REPOSITORY],
         "each remote is fetched once"
     );

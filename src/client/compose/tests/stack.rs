@@ -6,13 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use orc_base::clock::SystemClock;
 use orc_host::container::Content;
 use orc_host::fake::FakeHost;
 use orc_host::fake::cluster::FakeCluster;
 use orc_host::swarm::{InitSpec, Membership, ServiceMode, ServiceSpec, Services};
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
 use super::support::{load_with, options};
@@ -192,7 +193,7 @@ impl Observer for EventRecorder {
     fn event(&self, event: OperationEvent) {
         if event.phase == Phase::Done {
             let line = format!("{} {}", event.subject, event.text);
-            self.0.lock().unwrap().push(line);
+            self.0.lock().push(line);
         }
     }
 }
@@ -215,7 +216,7 @@ pub(super) async fn events(cluster: &FakeCluster, plan: &Plan) -> Vec<String> {
         .await
         .result
         .unwrap();
-    recorder.0.into_inner().unwrap()
+    recorder.0.into_inner()
 }
 
 fn project(text: &str) -> Project {

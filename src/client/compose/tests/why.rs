@@ -1,11 +1,10 @@
 //! The reasons that `up` and `plan` show for waits, failures and operations.
 
-use std::sync::Mutex;
-
 use orc_host::Containers as _;
 use orc_host::container::HealthStatus;
 use orc_host::fake::FakeHost;
 use orc_host::image::ImageConfig;
+use parking_lot::Mutex;
 
 use super::support::{assert_plan, fake_host, observed_state, plan_of, project, project_up, up};
 use crate::converge::{Observer, OperationEvent, Phase, converge};
@@ -18,14 +17,14 @@ struct MessageRecorder(Mutex<Vec<String>>);
 impl Observer for MessageRecorder {
     fn event(&self, event: OperationEvent) {
         if let Phase::Waiting(text) | Phase::Warning(text) = event.phase {
-            self.0.lock().unwrap().push(text);
+            self.0.lock().push(text);
         }
     }
 }
 
 impl MessageRecorder {
     fn contains(&self, text: &str) -> bool {
-        self.0.lock().unwrap().iter().any(|note| note == text)
+        self.0.lock().iter().any(|note| note == text)
     }
 }
 

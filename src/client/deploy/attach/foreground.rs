@@ -4,7 +4,7 @@
 //! are shown. Ctrl-C stops them in order, and a second one kills them.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::os::{Signal, SignalKind, signal};
@@ -22,6 +22,7 @@ use orc_terminal::color::Ansi;
 use orc_terminal::prefix::Prefixes;
 use orc_terminal::progress::Mode;
 use orc_terminal::{escape, out};
+use parking_lot::Mutex;
 
 use crate::attach::follow::{self, Exited, LogFollower, ServiceSelection};
 use crate::attach::hook_output::HookOutput;

@@ -1,12 +1,11 @@
 //! Shows the output of hooks among the log lines of an attached `up`, as `web-1 ->  | line`.
 
-use std::sync::{Mutex, PoisonError};
-
 use orc_base::clock::{Clock, SystemClock};
 use orc_compose::converge::{Observer, OperationEvent, Phase};
 use orc_compose::plan::Plan;
 use orc_terminal::out;
 use orc_terminal::prefix::Prefixes;
+use parking_lot::Mutex;
 
 use crate::containers::names;
 
@@ -26,7 +25,7 @@ impl Observer for HookOutput<'_> {
             return self.inner.event(event);
         };
         let name = format!("{} ->", names::shorten(container, self.project, service));
-        let mut prefixes = self.prefixes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut prefixes = self.prefixes.lock();
         out::bytes(&prefixes.line(&name, SystemClock.now(), line.as_bytes()));
     }
 }

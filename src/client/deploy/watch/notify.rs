@@ -11,8 +11,8 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind::OutOfMemory;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use notify::event::ModifyKind;
@@ -22,6 +22,7 @@ use notify::{
 use orc_base::{Context, Error, Result, os};
 use orc_compose::watch::decide::Change;
 use orc_compose::watch::rule::Rule;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::watch::patterns::Patterns;
@@ -184,7 +185,7 @@ impl Scanner {
         let since = Instant::now();
         while since.elapsed() < MAX_BATCH_DELAY && wakeups.recv_timeout(DEBOUNCE_DELAY).is_ok() {}
         let dirty = self.kernel.dirty.lock();
-        let mut dirty = dirty.unwrap_or_else(PoisonError::into_inner);
+        let mut dirty = dirty;
         dirty.all |= is_polling;
         (!self.sender.is_closed()).then(|| std::mem::take(&mut *dirty))
     }
@@ -209,7 +210,7 @@ impl KernelWatcher {
         let dirty = Arc::new(Mutex::new(DirtyPaths::default()));
         let (shared, (wake, wakeups)) = (Arc::clone(&dirty), sync_channel(1));
         let record = move |event: notify::Result<Event>| {
-            let mut dirty = shared.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut dirty = shared.lock();
             match event {
                 Ok(event) => dirty.add(&event),
                 Err(_) => dirty.all = true,
@@ -390,11 +391,11 @@ mod tests {
 
     fn wait_for_rescan(scanner: &Scanner) -> DirtyPaths {
         let KernelWatcher { dirty, wakeups, .. } = &scanner.kernel;
-        while !dirty.lock().unwrap().all {
+        while !dirty.lock().all {
             let wakeups = wakeups.recv_timeout(Duration::from_secs(20));
             wakeups.expect("no rescan was requested");
         }
-        std::mem::take(&mut *dirty.lock().unwrap())
+        std::mem::take(&mut *dirty.lock())
     }
 
     fn watched_below(scanner: &Scanner, root: &Path) -> BTreeSet<String> {
@@ -435,7 +436,7 @@ mod tests {
         let (mut scanner, _events) = new_scanner(dir.path(), None);
         assert!(scanner.scan_all().unwrap().is_empty());
         // Holding the lock stalls the watcher's thread after its first read. Each file causes two events.
-        let stalled = scanner.kernel.dirty.lock().unwrap();
+        let stalled = scanner.kernel.dirty.lock();
         let files = limit / 2 + 100;
         for n in 0..files {
             std::fs::File::create(dir.path().join(format!("f{n}"))).unwrap();

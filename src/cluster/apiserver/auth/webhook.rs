@@ -1,10 +1,10 @@
 //! The webhook authorizer, consulted for requests that no other authorizer allows.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use orc_kube::user::User;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -42,11 +42,7 @@ impl WebhookAuthorizer {
                 "subresource": attributes.subresource, "namespace": attributes.namespace, "name": attributes.name,
             });
         }
-        let decisions = || {
-            self.decisions
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
+        let decisions = || self.decisions.lock();
         let key = spec.to_string();
         let cached = decisions().get(&key).copied();
         if let Some((_, allowed)) = cached.filter(|(cached_at, _)| cached_at.elapsed() < CACHE_TTL)

@@ -4,11 +4,12 @@
 //! caller answers it and evaluates again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use cel::extractors::{Arguments, This};
 use cel::objects::Opaque;
 use cel::{Context, ResolveResult, Value};
+use parking_lot::Mutex;
 
 use crate::cel::value::{DeclareResult, function_error};
 
@@ -28,10 +29,6 @@ pub(crate) type Answer = Result<Option<&'static str>, String>;
 pub(crate) struct Checks(Arc<Mutex<BTreeMap<Question, Option<Answer>>>>);
 
 impl Checks {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Question, Option<Answer>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A CEL value that starts with these attributes.
     pub(crate) fn builder(&self, question: Question) -> Value {
         Value::Opaque(Arc::new(Builder {
@@ -41,17 +38,17 @@ impl Checks {
     }
 
     pub(crate) fn unanswered(&self) -> Vec<Question> {
-        let checks = self.lock();
+        let checks = self.0.lock();
         let open = checks.iter().filter(|(_, answer)| answer.is_none());
         open.map(|(question, _)| question.clone()).collect()
     }
 
     pub(crate) fn answer(&self, question: Question, answer: Answer) {
-        self.lock().insert(question, Some(answer));
+        self.0.lock().insert(question, Some(answer));
     }
 
     fn ask(&self, question: Question) -> Option<Answer> {
-        let mut checks = self.lock();
+        let mut checks = self.0.lock();
         if checks.len() >= MAX_CHECKS && !checks.contains_key(&question) {
             return None;
         }

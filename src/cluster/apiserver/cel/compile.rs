@@ -1,12 +1,13 @@
 //! Parses an expression, and rewrites its tree so that evaluation is metered.
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use cel::IdedExpr;
 use cel::common::ast::{
     CallExpr, EntryExpr, Expr, IdedEntryExpr, LiteralValue, MapEntryExpr, MapExpr,
 };
+use parking_lot::Mutex;
 
 use crate::cel::authorizer::REQUEST_RESOURCE;
 use crate::cel::library::{CHARGE, ENVIRONMENT};
@@ -23,7 +24,7 @@ pub(super) struct Compiled {
 /// Needs a large stack.
 pub(super) fn compile(source: &str) -> Result<Arc<Compiled>, String> {
     static CACHE: LazyLock<Mutex<HashMap<String, Arc<Compiled>>>> = LazyLock::new(Mutex::default);
-    let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let cache = || CACHE.lock();
     if let Some(compiled) = cache().get(source) {
         return Ok(compiled.clone());
     }

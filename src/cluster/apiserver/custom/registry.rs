@@ -3,11 +3,12 @@
 //! There is no watch: each lookup reads the store entry, and decodes it only if it has changed.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use orc_base::Result;
 use orc_kube::kinds::CRD;
 use orc_store::{Consistency, Entry, Key, Range, Store};
+use parking_lot::Mutex;
 
 use crate::custom::definition::Definition;
 
@@ -28,7 +29,7 @@ impl Registry {
                 return self.decode(entry).map(Some);
             }
         }
-        self.lock().remove(&key);
+        self.0.lock().remove(&key);
         Ok(None)
     }
 
@@ -38,7 +39,8 @@ impl Registry {
             ..Range::default()
         };
         let entries = store.list(&range, Consistency::Local).await?.entries;
-        self.lock()
+        self.0
+            .lock()
             .retain(|key, _| entries.binary_search_by(|entry| entry.key.cmp(key)).is_ok());
         entries
             .into_iter()
@@ -47,18 +49,15 @@ impl Registry {
     }
 
     fn decode(&self, entry: Entry) -> Result<Arc<Definition>> {
-        let cached = self.lock().get(&entry.key).cloned();
+        let cached = self.0.lock().get(&entry.key).cloned();
         if let Some(cached) = cached.filter(|cached| cached.entry.modified == entry.modified) {
             return Ok(cached);
         }
         let definition = Arc::new(Definition::decode(entry)?);
-        self.lock()
+        self.0
+            .lock()
             .insert(definition.entry.key.clone(), definition.clone());
         Ok(definition)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Arc<Definition>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

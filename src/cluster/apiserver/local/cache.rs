@@ -2,10 +2,10 @@
 //! them would dominate a busy manager's CPU time.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use orc_base::Result;
 use orc_store::{Entry, Key, Revision};
+use parking_lot::Mutex;
 
 use crate::local::keys;
 use orc_kube::Object;
@@ -38,11 +38,11 @@ impl DecodeCache {
     /// Decodes an entry as `kind`, and caches the result.
     pub(crate) fn decode(&self, kind: &ObjectKind, entry: &Entry) -> Result<Object> {
         let key = cache_key(kind, entry);
-        if let Some(object) = self.lock().find(&key, entry.value.len()) {
+        if let Some(object) = self.0.lock().find(&key, entry.value.len()) {
             return Ok(object);
         }
         let object = keys::decode(kind, entry)?;
-        self.lock().add(key, object.clone(), entry.value.len());
+        self.0.lock().add(key, object.clone(), entry.value.len());
         Ok(object)
     }
 
@@ -52,12 +52,11 @@ impl DecodeCache {
         kind: &ObjectKind,
         entry: &Entry,
     ) -> Result<Object> {
-        let found = self.lock().find(&cache_key(kind, entry), entry.value.len());
+        let found = self
+            .0
+            .lock()
+            .find(&cache_key(kind, entry), entry.value.len());
         found.map_or_else(|| keys::decode(kind, entry), Ok)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Generations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -114,7 +113,7 @@ mod tests {
             ));
             decode(&first);
         }
-        let generations = cache.lock();
+        let generations = cache.0.lock();
         assert!(generations.young.len() + generations.old.len() < 12);
     }
 

@@ -2,7 +2,7 @@
 //! at each request.
 
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -10,6 +10,7 @@ use orc_base::duty::Duty;
 use orc_base::task::Tasks;
 use orc_base::{Error, Result, Time};
 use orc_store::{Consistency, Range, Revision, Store, Update};
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use crate::membership::certificate_state::CertificateState;
@@ -82,7 +83,7 @@ impl MembershipCache {
 
     /// The addresses of the members, and of the hosts that may still join with a token created for them.
     pub fn admitted_addresses(&self, now: Time) -> Vec<IpAddr> {
-        let records = self.records.read().unwrap_or_else(PoisonError::into_inner);
+        let records = self.records.read();
         let Some(records) = &*records else {
             return Vec::new();
         };
@@ -108,7 +109,7 @@ fn check(
     peer: &Peer,
     tolerated: &[CertificateState],
 ) -> Result<()> {
-    let records = records.read().unwrap_or_else(PoisonError::into_inner);
+    let records = records.read();
     let (Some(records), Some(node)) = (&*records, &peer.node) else {
         return Ok(());
     };
@@ -161,7 +162,7 @@ async fn reload(
             *roots = Some(records.roots.clone());
             differs
         });
-        *cache.write().unwrap_or_else(PoisonError::into_inner) = Some(records);
+        *cache.write() = Some(records);
         notifiers.revision.send_replace(listing.revision);
     }
     Ok(listing.revision)

@@ -1,7 +1,7 @@
 //! The raft transport's client: one connection per member, opened on first use.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use orc_base::task::Tasks;
 use orc_base::{Context as _, Error, Result};
 use orc_store::{NodeId, Peer, Transport};
+use parking_lot::{Mutex, MutexGuard};
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, oneshot};
@@ -68,9 +69,7 @@ impl RaftClient {
     }
 
     fn connections(&self) -> MutexGuard<'_, HashMap<NodeId, ConnectionSlot>> {
-        self.connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.connections.lock()
     }
 
     /// Returns the open connection to a member, or opens one.
@@ -199,19 +198,15 @@ async fn write(
 struct PendingRequests(Mutex<std::collections::BTreeMap<u64, oneshot::Sender<Bytes>>>);
 
 impl PendingRequests {
-    fn lock(&self) -> MutexGuard<'_, std::collections::BTreeMap<u64, oneshot::Sender<Bytes>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Also drops the entries of callers that have given up.
     fn add(&self, number: u64, reply: oneshot::Sender<Bytes>) {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         entries.retain(|_, sender| !sender.is_closed());
         entries.insert(number, reply);
     }
 
     fn complete(&self, frame: Frame) {
-        let sender = self.lock().remove(&frame.number);
+        let sender = self.0.lock().remove(&frame.number);
         if let Some(sender) = sender {
             // The caller may have given up.
             let _ = sender.send(frame.bytes);
@@ -219,6 +214,6 @@ impl PendingRequests {
     }
 
     fn oldest(&self) -> Option<u64> {
-        self.lock().keys().next().copied()
+        self.0.lock().keys().next().copied()
     }
 }

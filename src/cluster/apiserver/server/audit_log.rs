@@ -4,11 +4,11 @@ use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 
 use orc_base::Time;
 use orc_kube::user::User;
 use orc_kube::{format_micro_time, meta};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::auth::authenticator::CREDENTIAL_ID;
@@ -57,7 +57,7 @@ impl AuditLog {
     }
 
     fn append(&self, line: &str) -> std::io::Result<()> {
-        let mut open = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.file.lock();
         let mut file = open.take().map_or_else(
             || {
                 OpenOptions::new()

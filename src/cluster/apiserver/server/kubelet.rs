@@ -4,7 +4,7 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>. Anonymous requests are refused.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,6 +15,7 @@ use orc_base::Clock;
 use orc_kube::pki::peer::Peer;
 use orc_kube::remote::RemoteObjects;
 use orc_kube::{Reason, Result, Status};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -152,7 +153,7 @@ impl KubeletServer {
     /// The review's status, if its field `verdict` is true.
     async fn review(&self, resource: &str, spec: Value, verdict: &str) -> Result<Option<Value>> {
         let cache = || {
-            let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut cache = self.cache.lock();
             cache.retain(|_, (since, _)| since.elapsed() < CACHE_TTL);
             cache
         };

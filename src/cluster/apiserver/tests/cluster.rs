@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -30,6 +30,7 @@ use orc_kube::streams::{
 };
 use orc_kube::{Object, Objects, Scope, WriteOptions};
 use orc_store::{Limits, MemoryStore};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -120,7 +121,7 @@ impl Cluster {
             usage: Arc::new(FakeNode),
             aggregator: orc_apiserver::aggregation::Aggregator::new(objects.clone(), None),
             clock: clock.clone(),
-            audit: Box::new(move |line| lines.lock().unwrap().push(line.to_string())),
+            audit: Box::new(move |line| lines.lock().push(line.to_string())),
             ready: Box::new(|| Ok(())),
             metrics: Arc::new(|| orc_base::metrics::encode(orc_apiserver::metrics::METRICS)),
             kubelets: Box::new(|_, _| Box::pin(async { Ok("up 1\n".to_owned()) })),

@@ -1,7 +1,7 @@
 //! HTTP-level tests with requests that kubectl would not send: malformed, oversized, too many or
 //! unauthenticated.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -19,6 +19,7 @@ use orc_kube::pki::peer::Peer;
 use orc_kube::pki::trust::PeerCheck;
 use orc_kube::{MAX_BYTES, Object, Objects, Scope, WriteOptions};
 use orc_store::{Limits, MemoryStore};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::cluster::FakeNode;
@@ -55,7 +56,7 @@ pub(crate) async fn server() -> Server {
     let audit = Arc::new(Mutex::new(Vec::new()));
     let removed = Arc::new(Mutex::new(false));
     let (lines, is_removed) = (audit.clone(), removed.clone());
-    let gate: PeerCheck = Arc::new(move |_| match *is_removed.lock().unwrap() {
+    let gate: PeerCheck = Arc::new(move |_| match *is_removed.lock() {
         true => Err(Error::denied("removed")),
         false => Ok(()),
     });
@@ -67,7 +68,7 @@ pub(crate) async fn server() -> Server {
         usage: Arc::new(FakeNode),
         aggregator: orc_apiserver::aggregation::Aggregator::new(objects.clone(), None),
         clock,
-        audit: Box::new(move |line| lines.lock().unwrap().push(line.to_string())),
+        audit: Box::new(move |line| lines.lock().push(line.to_string())),
         ready: Box::new(|| Err(Error::unavailable("no leader"))),
         metrics: Arc::new(|| orc_base::metrics::encode(orc_apiserver::metrics::METRICS)),
         kubelets: Box::new(|_, _| Box::pin(async { Ok("up 1\n".to_owned()) })),
@@ -413,7 +414,7 @@ async fn lists_support_pagination_and_tables() {
     }
     let (code, deleted) = server.send(Method::DELETE, CONFIG_MAPS, "", "").await;
     assert_eq!((code, deleted["items"].as_array().unwrap().len()), (200, 3));
-    let audit = server.audit.lock().unwrap().clone();
+    let audit = server.audit.lock().clone();
     assert_eq!(audit[0], "201 \"admin\" create configmaps default/");
     assert_eq!(
         audit[3],
@@ -512,7 +513,7 @@ async fn watch_ends_at_its_timeout() {
 async fn watch_ends_when_access_is_revoked() {
     let server = server().await;
     let mut watch = server.watch("").await;
-    *server.removed.lock().unwrap() = true;
+    *server.removed.lock() = true;
     let started = tokio::time::Instant::now();
     let event = next_event(&mut watch).await.unwrap();
     assert_eq!(
@@ -644,7 +645,8 @@ async fn bound_token_is_invalid_after_pod_deletion() {
         req.headers_mut().insert("authorization", value);
         server.call(req, None)
     };
-    assert_eq!(req().await.0, 200);
+    // It is authenticated, but has no role.
+    assert_eq!(req().await.0, 403);
     let delete_path = format!("{}/web?gracePeriodSeconds=0", path_of("pods"));
     assert_eq!(
         server.send(Method::DELETE, &delete_path, "", "").await.0,

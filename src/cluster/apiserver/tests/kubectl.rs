@@ -135,7 +135,7 @@ fn create_with_protobuf_bodies() {
             "{duplicate}"
         );
         // Secret data must not appear in the audit log.
-        let audit = cluster.audit.lock().unwrap().join("\n");
+        let audit = cluster.audit.lock().join("\n");
         assert!(
             audit.contains("201 \"admin\" create secrets default/"),
             "{audit}"

@@ -55,7 +55,7 @@ fn exec() {
         assert!(unknown.stderr.contains("no program"), "{unknown:?}");
         let attached = cluster.kubectl("attach web").await;
         assert!(attached.stdout.contains("attached"), "{attached:?}");
-        let audit = cluster.audit.lock().unwrap().join("\n");
+        let audit = cluster.audit.lock().join("\n");
         assert!(
             audit.contains("101 \"admin\" create pods/exec default/web"),
             "{audit}"

@@ -1,10 +1,10 @@
 //! The metric `requests-per-second`, which the ingress measures.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use orc_kube::Object;
 use orc_kube::json::text;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 pub(crate) const METRIC: &str = "requests-per-second";
@@ -25,7 +25,7 @@ pub struct RequestRates(Mutex<Vec<RequestRate>>);
 
 impl RequestRates {
     pub fn set(&self, rates: Vec<RequestRate>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = rates;
+        *self.0.lock() = rates;
     }
 
     /// The rate that a `Pods` or `Object` metric refers to. `None` if no route leads to its target.
@@ -51,7 +51,7 @@ impl RequestRates {
             }
             None => false,
         };
-        let rates = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let rates = self.0.lock();
         rates
             .iter()
             .filter(is_counted)

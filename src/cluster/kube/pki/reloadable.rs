@@ -1,9 +1,10 @@
 //! A node certificate that can be replaced while listeners stay open. New connections use the new
 //! certificate.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use orc_base::{Error, Result};
+use parking_lot::RwLock;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::pki_types::pem::PemObject;
@@ -25,15 +26,12 @@ impl ReloadableCert {
     /// the old one.
     pub fn replace(&self, chain: &str, key: &str) -> Result<()> {
         let next = parse(chain, key)?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = next;
+        *self.0.write() = next;
         Ok(())
     }
 
     fn current(&self) -> Arc<CertifiedKey> {
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.read().clone()
     }
 }
 

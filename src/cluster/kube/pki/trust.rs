@@ -4,9 +4,10 @@
 //! under open listeners, and a removed node is rejected although its certificate is still valid.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use orc_base::{Error, Result, Time};
+use parking_lot::RwLock;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
@@ -78,15 +79,12 @@ impl TrustStore {
     /// Trusts these roots from the next connection on. Fails like [`TrustStore::new`].
     pub fn replace<'c>(&self, roots: impl IntoIterator<Item = &'c str>) -> Result<()> {
         let next = parse_roots(roots)?;
-        *self.roots.write().unwrap_or_else(PoisonError::into_inner) = next;
+        *self.roots.write() = next;
         Ok(())
     }
 
     fn current(&self) -> Arc<RootCertStore> {
-        self.roots
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.roots.read().clone()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Keeps one HTTP/2 connection to the first cluster member that accepts it, and fails over to the others.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper::header::HeaderValue;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use orc_base::{Context as _, Error, Kind};
+use parking_lot::{Mutex, MutexGuard};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
@@ -98,14 +99,11 @@ impl FailoverClient {
 
     /// Takes effect on the next call, which opens a new connection.
     pub(super) fn set_idle_timeout(&self, idle_timeout: Duration) {
-        *self
-            .idle_timeout
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = idle_timeout;
+        *self.idle_timeout.lock() = idle_timeout;
     }
 
     fn members(&self) -> MutexGuard<'_, Vec<Member>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.members.lock()
     }
 
     /// Sends a request, and retries on another member if that cannot apply it twice.
@@ -196,10 +194,7 @@ impl FailoverClient {
 
     /// Returns the current connection, or connects to the first member that accepts.
     async fn active_connection(&self) -> Result<Connection> {
-        let idle_timeout = *self
-            .idle_timeout
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let idle_timeout = *self.idle_timeout.lock();
         let mut connection = self.active_connection.lock().await;
         let is_reusable = |connection: &&Connection| {
             connection.sender.is_ready() && connection.idle_timeout == idle_timeout

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use orc_base::Time;
 use orc_base::format::Format;
 use orc_base::fs::Durability;
 use orc_host::image::Image;
 use orc_host::volume::project_files::copy_tag;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// The on-disk format of the list of cluster-managed images.
@@ -61,7 +61,7 @@ impl ImageLedger {
 
     /// `None` if the image is not recorded, or now belongs to the user.
     pub(crate) fn get(&self, image: &Image) -> Option<Entry> {
-        let entry = self.lock().images.get(&image.id).cloned()?;
+        let entry = self.stored.lock().images.get(&image.id).cloned()?;
         let is_known = |tag: &String| entry.tags.contains(tag) || *tag == copy_tag(&image.id);
         (image.tags.iter().all(is_known) && image.pulled <= entry.pulled).then_some(entry)
     }
@@ -73,21 +73,21 @@ impl ImageLedger {
             used: now,
             pending,
         };
-        let mut stored = self.lock();
+        let mut stored = self.stored.lock();
         stored.images.insert(image.id.clone(), entry);
         self.save(&stored);
     }
 
     /// Records that a task uses the image. This is persisted only with the next change.
     pub(crate) fn touch(&self, id: &str, now: Time) {
-        if let Some(entry) = self.lock().images.get_mut(id) {
+        if let Some(entry) = self.stored.lock().images.get_mut(id) {
             (entry.used, entry.pending) = (now, false);
         }
     }
 
     /// Forgets the images that are missing from a list which was requested at `listed`.
     pub(crate) fn retain(&self, images: &[Image], listed: Time) {
-        let mut stored = self.lock();
+        let mut stored = self.stored.lock();
         let before = stored.images.len();
         stored
             .images
@@ -104,10 +104,6 @@ impl ImageLedger {
             tracing::warn!(%error, "cannot record the cluster's images");
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, Stored> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[cfg(test)]
@@ -122,7 +118,14 @@ mod tests {
             "/../../../tests/fixtures/cluster-images-1/cluster-images.json"
         );
         let ledger = ImageLedger::open(Some(file.into()));
-        let entry = ledger.lock().images.values().next().cloned().unwrap();
+        let entry = ledger
+            .stored
+            .lock()
+            .images
+            .values()
+            .next()
+            .cloned()
+            .unwrap();
         assert_eq!(entry.tags, ["127.0.0.1:5000/app:latest"]);
         assert!(entry.pulled.is_some_and(|pulled| pulled <= entry.used) && !entry.pending);
     }

@@ -1,7 +1,7 @@
 //! Pulls images from other nodes or from registries. Concurrent requests for the same image share one
 //! transfer.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
@@ -12,6 +12,7 @@ use orc_host::stream::Stream;
 use orc_host::volume::project_files::{copy_tag, is_cluster_image};
 use orc_kube::kinds::NODE;
 use orc_kube::{ListOptions, Scope};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -91,10 +92,7 @@ impl ImagePuller {
             credentials,
         };
         let transfer = {
-            let mut transfers = self
-                .transfers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut transfers = self.transfers.lock();
             transfers.retain(|(_, transfer)| transfer.peek().is_none());
             match transfers.iter().find(|(other, _)| *other == request) {
                 Some((_, transfer)) => transfer.clone(),
@@ -134,7 +132,6 @@ impl ImagePuller {
         let running = Vec::from_iter(
             self.transfers
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner)
                 .iter()
                 .filter(|(request, _)| request.name == name)
                 .map(|(_, transfer)| transfer.clone()),
@@ -144,7 +141,7 @@ impl ImagePuller {
         }
         // A recipient has the image only under the name that it asked for.
         let key = format!("{name} {}", self.deps.host.inspect_image(name).await?.id);
-        let mut fan_out = self.fan_out.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fan_out = self.fan_out.lock();
         Ok(fan_out.refer(key, caller, self.deps.clock.now()))
     }
 

@@ -256,8 +256,8 @@ fn request_error(error: &hyper::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
 
+    use parking_lot::Mutex;
     use serde_json::{Value, json};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -280,14 +280,14 @@ mod tests {
         let servers = &Mutex::new(Vec::new());
         let dial = |_| async move {
             let (near, mut server) = tokio::io::duplex(1 << 16);
-            let index = servers.lock().unwrap().len().min(responses.len() - 1);
+            let index = servers.lock().len().min(responses.len() - 1);
             server.write_all(responses[index].as_bytes()).await.unwrap();
             server.shutdown().await.unwrap();
-            servers.lock().unwrap().push(server);
+            servers.lock().push(server);
             Ok(Box::new(near) as Box<dyn Connection>)
         };
         let result = client.get(dial).await;
-        let (servers, mut requests) = (std::mem::take(&mut *servers.lock().unwrap()), Vec::new());
+        let (servers, mut requests) = (std::mem::take(&mut *servers.lock()), Vec::new());
         for mut server in servers {
             let mut request = String::new();
             server.read_to_string(&mut request).await.unwrap();

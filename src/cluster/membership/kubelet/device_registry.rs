@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -13,6 +13,7 @@ use orc_base::fs::Durability;
 use orc_base::task::Tasks;
 use orc_base::{Context, Error, Kind, Result, fs};
 use orc_grpc::{Channel, Handler, decode, encode};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Notify, mpsc};
@@ -85,7 +86,7 @@ impl Registry {
 
     /// By resource. `None` while the plugin is not connected.
     pub(super) fn plugins(&self) -> MutexGuard<'_, BTreeMap<String, Option<Plugin>>> {
-        self.plugins.lock().unwrap_or_else(PoisonError::into_inner)
+        self.plugins.lock()
     }
 
     /// Accepts registrations until the result is dropped.

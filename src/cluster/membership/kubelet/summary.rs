@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -16,6 +16,7 @@ use orc_kube::usage::{NodeUsage, UsageSource};
 use orc_kube::{Quantity, format_time};
 use orc_kubelet::{Agent, PodSnapshot, VolumeLocation};
 use orc_telemetry::machine::Machine;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::kubelet::kernel::Counters;
@@ -273,7 +274,7 @@ fn totals(samples: &[ContainerStats], rate: u64, memory_limit: Option<u64>, now:
 /// A file server that is down blocks the call. Its path is then skipped until the call returns.
 async fn filesystem(path: PathBuf, now: Time) -> Option<Value> {
     static STUCK: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    let stuck = || STUCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let stuck = || STUCK.lock();
     if stuck().contains(&path) {
         return None;
     }

@@ -1,7 +1,7 @@
 //! The TLS configurations of an [`Identity`]. They present the certificate that is current when each
 //! connection is opened.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use orc_apiserver::join;
 use orc_base::{Error, Result};
@@ -24,7 +24,7 @@ impl Identity {
     pub(crate) fn peer_check(&self) -> PeerCheck {
         let nodes = self.nodes.clone();
         Arc::new(move |peer| {
-            let nodes = nodes.read().unwrap_or_else(PoisonError::into_inner);
+            let nodes = nodes.read();
             let (Some(nodes), Some(node)) = (&*nodes, &peer.node) else {
                 return Ok(());
             };

@@ -8,12 +8,13 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use orc_base::{Error, Result};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::raft::format::{Stored, decode, encode};
 use crate::raft::types::{Entry, LogId, Types, Vote};
@@ -131,7 +132,7 @@ impl LogStore {
     }
 
     pub(crate) fn cache(&self) -> MutexGuard<'_, LogCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 }
 

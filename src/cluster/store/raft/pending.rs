@@ -5,9 +5,10 @@
 //! either applied the command, or the command will never be committed and can be proposed again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::EntryPayload;
+use parking_lot::Mutex;
 
 use crate::raft::types::{Entry, Outcome, RequestId};
 
@@ -32,13 +33,13 @@ pub(crate) struct TrackedProposal {
 impl PendingProposals {
     pub(crate) fn track(&self) -> TrackedProposal {
         let id = orc_base::id::random_bytes();
-        self.lock().insert(id, ProposalState::NotApplied);
+        self.0.lock().insert(id, ProposalState::NotApplied);
         let pending = self.clone();
         TrackedProposal { id, pending }
     }
 
     pub(crate) fn mark_applied(&self, entry: &Entry, outcome: &Outcome) {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         if !all.is_empty()
             && let EntryPayload::Normal(command) = &entry.payload
             && let Some(state) = command.tag().and_then(|tag| all.get_mut(&tag.request))
@@ -48,26 +49,22 @@ impl PendingProposals {
     }
 
     pub(crate) fn mark_unknown(&self) {
-        for state in self.lock().values_mut() {
+        for state in self.0.lock().values_mut() {
             if matches!(state, ProposalState::NotApplied) {
                 *state = ProposalState::Unknown;
             }
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<RequestId, ProposalState>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl TrackedProposal {
     pub(crate) fn state(&self) -> ProposalState {
-        self.pending.lock()[&self.id].clone()
+        self.pending.0.lock()[&self.id].clone()
     }
 }
 
 impl Drop for TrackedProposal {
     fn drop(&mut self) {
-        self.pending.lock().remove(&self.id);
+        self.pending.0.lock().remove(&self.id);
     }
 }

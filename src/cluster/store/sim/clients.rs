@@ -1,11 +1,12 @@
 //! Simulated clients, which read and write through random members and record the results.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use orc_base::Kind;
+use parking_lot::Mutex;
 
 use crate::model::{Change, CommitResult, Consistency, Entry, Precondition, Revision, Transaction};
 use crate::raft::RaftStore;
@@ -62,11 +63,7 @@ impl Clients {
         for task in self.tasks {
             task.await.expect("a client task panicked");
         }
-        let history = self
-            .shared
-            .history
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let history = self.shared.history.lock();
         history.clone()
     }
 }
@@ -77,7 +74,7 @@ impl Shared {
     }
 
     fn update_history(&self, update: impl FnOnce(&mut History)) {
-        update(&mut self.history.lock().unwrap_or_else(PoisonError::into_inner));
+        update(&mut self.history.lock());
     }
 
     fn record(&self, key: u64, called: u64, returned: bool, action: Action) {

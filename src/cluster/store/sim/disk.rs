@@ -1,10 +1,11 @@
 //! A simulated disk. In a crash, unsynced writes are lost entirely or in part.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Error, Result};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::Disk;
 use crate::sim::runtime::SimRng;
@@ -34,7 +35,7 @@ struct File {
 
 impl SimDisk {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn state_if_alive(&self) -> Result<MutexGuard<'_, State>> {

@@ -4,11 +4,12 @@
 //! use, with the same semantics.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use openraft::OptionalSend;
 use openraft::async_runtime::watch;
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
 struct Shared<T> {
@@ -56,7 +57,7 @@ impl<T> Sender<T> {
     }
 
     pub(crate) fn borrow(&self) -> RwLockReadGuard<'_, T> {
-        self.0.value.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.value.read()
     }
 
     pub(crate) fn send_replace(&self, value: T) -> T {
@@ -70,7 +71,7 @@ impl<T> Sender<T> {
     }
 
     pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
-        let mut value = self.0.value.write().unwrap_or_else(PoisonError::into_inner);
+        let mut value = self.0.value.write();
         let modified = modify(&mut value);
         if modified {
             self.0.version.fetch_add(1, Ordering::SeqCst);
@@ -106,18 +107,11 @@ impl<T> std::fmt::Debug for Sender<T> {
 
 impl<T> Receiver<T> {
     pub(crate) fn borrow(&self) -> RwLockReadGuard<'_, T> {
-        self.shared
-            .value
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shared.value.read()
     }
 
     pub(crate) fn borrow_and_update(&mut self) -> RwLockReadGuard<'_, T> {
-        let value = self
-            .shared
-            .value
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let value = self.shared.value.read();
         self.seen_version = self.shared.version.load(Ordering::SeqCst);
         value
     }

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use orc_base::{Error, Result};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::keys::Keyring;
 use crate::map::Limits;
@@ -49,7 +50,7 @@ struct Node {
 
 impl World {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.0.lock()
     }
 
     /// Creates a cluster of `count` voters.

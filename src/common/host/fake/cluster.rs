@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::stream;
 use orc_base::{Clock, Error, Id, Result, Time};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::container::Content;
 use crate::network::{Network, NetworkSpec};
@@ -73,24 +74,20 @@ impl FakeCluster {
             is_manager,
             ..NodeSpec::default()
         };
-        self.lock().add_node(name, spec, now)
+        self.state.lock().add_node(name, spec, now)
     }
 
     pub fn set_state(&self, name: &str, state: NodeState) {
-        let mut cluster = self.lock();
+        let mut cluster = self.state.lock();
         let nodes = cluster.nodes.iter_mut();
         nodes
             .filter(|node| node.name == name)
             .for_each(|node| node.state = state);
     }
 
-    fn lock(&self) -> MutexGuard<'_, ClusterState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Locks the state, failing unless the local node is a manager.
     fn lock_as_manager(&self) -> Result<MutexGuard<'_, ClusterState>> {
-        let cluster = self.lock();
+        let cluster = self.state.lock();
         let local = cluster.local_node();
         match local.is_some_and(|node| node.spec.is_manager) {
             true => Ok(cluster),
@@ -347,7 +344,7 @@ fn check_unused(object: &str, users: &[String]) -> Result<()> {
 #[async_trait]
 impl Membership for FakeCluster {
     async fn state(&self) -> Result<LocalState> {
-        let cluster = self.lock();
+        let cluster = self.state.lock();
         let Some(node) = cluster.local_node() else {
             return Ok(LocalState::Inactive);
         };
@@ -370,7 +367,7 @@ impl Membership for FakeCluster {
 
     async fn init(&self, spec: &InitSpec) -> Result<String> {
         let now = self.clock.now();
-        let mut cluster = self.lock();
+        let mut cluster = self.state.lock();
         if cluster.local_id.is_some() {
             return Err(Error::unavailable(
                 "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.",
@@ -404,7 +401,7 @@ impl Membership for FakeCluster {
             return Err(Error::denied("invalid join token"));
         }
         let now = self.clock.now();
-        let mut cluster = self.lock();
+        let mut cluster = self.state.lock();
         if cluster.local_id.is_some() {
             return Err(Error::unavailable("This node is already part of a swarm"));
         }
@@ -428,7 +425,7 @@ impl Membership for FakeCluster {
     }
 
     async fn leave(&self, force: bool) -> Result<()> {
-        let mut cluster = self.lock();
+        let mut cluster = self.state.lock();
         let node = cluster
             .local_node()
             .ok_or_else(|| Error::unavailable("This node is not part of a swarm"))?;

@@ -7,7 +7,6 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -20,6 +19,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use orc_base::{Context, Error, Kind, Result, os};
 use orc_host::container::sandbox::Connection;
+use parking_lot::Mutex;
 
 use crate::body::Body;
 
@@ -152,14 +152,14 @@ impl ConnectionPool {
     }
 
     fn take_idle(&self) -> Option<SendRequest<Body>> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < MAX_IDLE_TIME);
         let ready = idle.iter().rposition(|(sender, _)| sender.is_ready())?;
         Some(idle.swap_remove(ready).0)
     }
 
     fn put_idle(&self, sender: SendRequest<Body>) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         if idle.len() < MAX_IDLE && !sender.is_closed() {
             idle.push((sender, Instant::now()));
         }

@@ -3,11 +3,12 @@
 //! This is transparent to handlers, which receive the other node as their [`Host`].
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use orc_base::{Kind, Result};
 use orc_host::Host;
 use orc_host::swarm::Membership;
+use parking_lot::{Mutex, MutexGuard};
 
 /// How many remote execs are remembered. The oldest is evicted first.
 const MAX_EXECS: usize = 1024;
@@ -74,6 +75,6 @@ impl HostResolver {
     }
 
     fn execs(&self) -> MutexGuard<'_, VecDeque<(String, String)>> {
-        self.execs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.execs.lock()
     }
 }

@@ -4,7 +4,7 @@
 //! phase changes only through [`ContainerHandle::transition`], which applies [`crate::container::lifecycle`]
 //! and wakes all waiters. Only [`ContainerHandle::save`] performs I/O.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use orc_base::fs::Durability;
 use orc_base::{Error, Id, Result, Time};
@@ -13,6 +13,7 @@ use orc_host::container::{
 };
 use orc_net::model::Sandbox;
 use orc_runtime::ShimHandle;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::container::lifecycle::{self, Action, Event, Phase};
@@ -124,21 +125,21 @@ impl ContainerHandle {
     }
 
     pub(crate) fn record(&self) -> Arc<ContainerRecord> {
-        self.lock().record.clone()
+        self.inner.lock().record.clone()
     }
 
     /// Replaces the record. Call this only after the new record has been saved.
     pub(crate) fn set_record(&self, record: ContainerRecord) {
-        self.lock().record = Arc::new(record);
+        self.inner.lock().record = Arc::new(record);
     }
 
     pub(crate) fn state(&self) -> StateRecord {
-        self.lock().state.clone()
+        self.inner.lock().state.clone()
     }
 
     /// The state as reported to clients, with the phase override applied.
     pub(crate) fn reported_state(&self) -> StateRecord {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let mut state = inner.state.clone();
         if let (Some(before), false) = (&inner.phase_override, state.lifecycle.phase.is_running()) {
             state.lifecycle.phase = before.clone();
@@ -148,32 +149,32 @@ impl ContainerHandle {
 
     /// Reports `phase` to clients whenever the container is not running. `None` clears the override.
     pub(crate) fn set_phase_override(&self, phase: Option<Phase>) {
-        self.lock().phase_override = phase;
+        self.inner.lock().phase_override = phase;
     }
 
     /// Whether the container is unhealthy and labelled to restart in that case, regardless of its restart
     /// policy.
     pub(crate) fn should_restart_unhealthy(&self) -> bool {
-        self.lock().should_restart_unhealthy()
+        self.inner.lock().should_restart_unhealthy()
     }
 
     /// The time of the next scheduled run.
     pub(crate) fn next_run(&self) -> Option<Time> {
-        self.lock().next_run
+        self.inner.lock().next_run
     }
 
     /// Sets the time of the next scheduled run. It is not persisted.
     pub(crate) fn set_next_run(&self, time: Option<Time>) {
-        self.lock().next_run = time;
+        self.inner.lock().next_run = time;
     }
 
     pub(crate) fn phase(&self) -> Phase {
-        self.lock().state.lifecycle.phase.clone()
+        self.inner.lock().state.lifecycle.phase.clone()
     }
 
     /// The current run, if the container is running.
     pub(crate) fn run(&self) -> Option<Arc<Run>> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         match inner.state.lifecycle.phase.is_running() {
             true => inner.run.clone(),
             false => None,
@@ -194,7 +195,7 @@ impl ContainerHandle {
     }
 
     pub(crate) fn set_run(&self, run: Option<Arc<Run>>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if let Some(run) = &run {
             inner.has_run = true;
             inner.user_ids = run.shim.user().cloned();
@@ -204,26 +205,26 @@ impl ContainerHandle {
 
     /// The IDs of the latest run that this daemon has seen.
     pub(crate) fn user_ids(&self) -> Option<UserIds> {
-        self.lock().user_ids.clone()
+        self.inner.lock().user_ids.clone()
     }
 
     /// Whether this daemon has started the container or found it running.
     pub(crate) fn has_run(&self) -> bool {
-        self.lock().has_run
+        self.inner.lock().has_run
     }
 
     /// Sets the network sandbox, which holds the container's endpoints.
     pub(crate) fn set_sandbox(&self, sandbox: Option<Sandbox>) {
-        self.lock().state.sandbox = sandbox;
+        self.inner.lock().state.sandbox = sandbox;
     }
 
     pub(crate) fn set_health(&self, health: Option<Health>) {
-        self.lock().state.health = health;
+        self.inner.lock().state.health = health;
     }
 
     /// Clears all state that is valid only while the container runs.
     pub(crate) fn clear_run(&self) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.run = None;
         inner.state.sandbox = None;
         inner.state.health = None;
@@ -231,14 +232,14 @@ impl ContainerHandle {
 
     /// Records the boot that the container's kernel objects belong to.
     pub(crate) fn set_boot_id(&self, boot: &str) {
-        self.lock().state.boot = boot.into();
+        self.inner.lock().state.boot = boot.into();
     }
 
     /// Applies an event to the state machine and notifies waiters. The caller must execute the returned
     /// actions.
     pub(crate) fn transition(&self, event: Event, now: Time) -> Result<Vec<Action>> {
         let is_exit = matches!(event, Event::Ended { .. } | Event::StartFailed { .. });
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let mut rules = inner.record.exit_policy();
         if matches!(event, Event::Ended { .. }) && inner.should_restart_unhealthy() {
             rules.restart = RestartPolicy::Always;
@@ -297,10 +298,7 @@ impl ContainerHandle {
 
     /// Persists the state record, unless the container has been removed.
     pub(crate) fn save(&self, store: &Store, durability: Durability) -> Result<()> {
-        let _guard = self
-            .save_lock
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.save_lock.lock();
         if self.wait_state.borrow().removed {
             return Ok(());
         }
@@ -317,9 +315,5 @@ impl ContainerHandle {
                 error.within(format!("save the state of container {}", self.id.short()))
             );
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

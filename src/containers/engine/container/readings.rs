@@ -1,7 +1,6 @@
 //! Cheap per-container stats for periodic sampling. The functions perform blocking file I/O.
 
 use std::collections::VecDeque;
-use std::sync::PoisonError;
 
 use orc_base::{Result, Time};
 use orc_host::container::origin::{Origin, PROJECT_LABELS, SERVICE_LABELS};
@@ -76,10 +75,7 @@ pub(crate) fn record_final(core: &Core, container: &ContainerHandle, exit: Exit)
         },
         ..ContainerStats::default()
     };
-    let mut queue = core
-        .final_stats
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut queue = core.final_stats.lock();
     if queue.len() == MAX_FINAL_SAMPLES {
         queue.pop_front();
     }
@@ -87,10 +83,5 @@ pub(crate) fn record_final(core: &Core, container: &ContainerHandle, exit: Exit)
 }
 
 pub(crate) fn take_final(core: &Core) -> VecDeque<ContainerStats> {
-    std::mem::take(
-        &mut core
-            .final_stats
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner),
-    )
+    std::mem::take(&mut core.final_stats.lock())
 }

@@ -4,11 +4,11 @@
 //! container slowly enough to hide it.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use orc_base::Time;
 use orc_host::container::Exit;
+use parking_lot::Mutex;
 
 const RETENTION: Duration = Duration::from_secs(5);
 const MAX_ENTRIES: usize = 1024;
@@ -27,7 +27,7 @@ struct Entry {
 
 impl RecentExits {
     pub(crate) fn record(&self, id: &str, name: &str, exit: Exit, now: Time) {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         entries.retain(|entry| now.since(entry.removed) < RETENTION);
         entries.truncate(MAX_ENTRIES - 1);
         entries.push_front(Entry {
@@ -40,7 +40,7 @@ impl RecentExits {
 
     /// The exit of the latest container with this name or ID.
     pub(crate) fn find(&self, reference: &str, now: Time) -> Option<Exit> {
-        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.lock();
         let entry = entries.iter().find(|entry| {
             entry.name == reference.trim_start_matches('/')
                 || reference.len() >= MIN_ID_PREFIX_LEN && entry.id.starts_with(reference)

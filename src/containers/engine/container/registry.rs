@@ -2,9 +2,10 @@
 //! still being created.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use orc_base::{Error, Id, Name, Result, random_name};
+use parking_lot::Mutex;
 
 use crate::container::handle::ContainerHandle;
 use crate::container::names::{self, Reservation};
@@ -28,7 +29,7 @@ struct Entries {
 impl Registry {
     /// Reserves `name`, or a random name, for the container `id`.
     pub(crate) fn reserve(&self, name: Option<Name>, id: &Id) -> Result<Reservation<'_>> {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         let name = match name {
             Some(name) => name,
             None => random_name(|name| {
@@ -44,7 +45,7 @@ impl Registry {
     /// Adds a container whose records are saved. Its name was reserved, or was loaded from disk.
     pub(crate) fn insert(&self, container: Arc<ContainerHandle>) {
         self.index_links(&container.record());
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         entries
             .names
             .insert(container.record().name.clone(), container.id().clone());
@@ -53,7 +54,7 @@ impl Registry {
 
     /// Removes a container and releases its name.
     pub(crate) fn remove(&self, id: &Id) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         entries.containers.remove(id);
         entries.with_links.remove(id);
         entries.names.retain(|_, other| other != id);
@@ -61,21 +62,21 @@ impl Registry {
 
     /// Reserves the new name of a container that is being renamed.
     pub(crate) fn reserve_new(&self, name: &Name, id: &Id) -> Result<()> {
-        self.lock().claim_name(name, id)
+        self.entries.lock().claim_name(name, id)
     }
 
     /// Releases a name: the old one after a rename, or the new one after a failed rename.
     pub(crate) fn release(&self, name: &Name) {
-        self.lock().names.remove(name);
+        self.entries.lock().names.remove(name);
     }
 
     pub(crate) fn get(&self, id: &Id) -> Option<Arc<ContainerHandle>> {
-        self.lock().containers.get(id).cloned()
+        self.entries.lock().containers.get(id).cloned()
     }
 
     /// Finds a container by full ID, name or ID prefix.
     pub(crate) fn find(&self, reference: &str) -> Result<Arc<ContainerHandle>> {
-        let entries = self.lock();
+        let entries = self.entries.lock();
         let unprefixed = reference.trim_start_matches('/');
         let by_id = unprefixed
             .parse()
@@ -99,27 +100,23 @@ impl Registry {
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<ContainerHandle>> {
-        self.lock().containers.values().cloned().collect()
+        self.entries.lock().containers.values().cloned().collect()
     }
 
     /// Call whenever a container may have gained links.
     pub(crate) fn index_links(&self, record: &ContainerRecord) {
         let mut attachments = record.attachments.iter();
         if attachments.any(|attachment| !attachment.spec.links.is_empty()) {
-            self.lock().with_links.insert(record.id.clone());
+            self.entries.lock().with_links.insert(record.id.clone());
         }
     }
 
     /// The containers that may have links.
     pub(crate) fn with_links(&self) -> Vec<Arc<ContainerHandle>> {
-        let entries = self.lock();
+        let entries = self.entries.lock();
         let ids = entries.with_links.iter();
         ids.filter_map(|id| entries.containers.get(id).cloned())
             .collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

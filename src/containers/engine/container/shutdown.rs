@@ -1,6 +1,6 @@
 //! Stops containers when the host shuts down, and warns if they will not start at boot.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use orc_base::{Error, Result};
@@ -37,10 +37,7 @@ pub(crate) fn boot_warning(core: &Core, spec: &ContainerSpec) -> Option<String> 
     {
         return None;
     }
-    let mut warned = core
-        .warned_projects
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut warned = core.warned_projects.lock();
     let install = match orc_base::bridge_net::is_separate() {
         true => "orc system install --user",
         false => "sudo orc system install",

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Kind, Result, Time};
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 /// The file's name in the data root.
@@ -54,7 +54,7 @@ impl PullTimes {
     }
 
     pub(crate) fn record(&self, reference: &str, now: Time) -> Result<()> {
-        let mut times = self.lock();
+        let mut times = self.times.lock();
         times.insert(reference.to_owned(), now);
         while times.len() > MAX_REFERENCES {
             let oldest = times.iter().min_by_key(|(_, time)| **time);
@@ -68,13 +68,9 @@ impl PullTimes {
 
     /// The most recent pull of any of `references`.
     pub(crate) fn last_pull(&self, references: &[String]) -> Option<Time> {
-        let times = self.lock();
+        let times = self.times.lock();
         let found = references.iter().filter_map(|name| times.get(name));
         found.max().copied()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Time>> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -108,8 +104,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let pulls = PullTimes::open(&directory.path().join("pulled.json"));
         let many = (0..MAX_REFERENCES).map(|index| (format!("x:{index}"), Time::from_secs(9)));
-        pulls.lock().extend(many);
-        pulls.lock().insert("old:1".into(), Time::from_secs(1));
+        pulls.times.lock().extend(many);
+        pulls
+            .times
+            .lock()
+            .insert("old:1".into(), Time::from_secs(1));
         pulls.record("new:1", Time::from_secs(10)).unwrap();
         assert_eq!(pulls.last_pull(&["old:1".into()]), None);
         assert_eq!(

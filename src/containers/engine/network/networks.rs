@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use orc_base::subnet::{Address, Subnet};
 use orc_base::{Context, Error, Id, Name, Result, Time};
@@ -16,6 +15,7 @@ use orc_host::network::{AddressPool, ENABLE_IPV6, MTU, Network, NetworkEndpoint,
 use orc_net::Net;
 use orc_net::model::{self, Ipv6Spec};
 use orc_net::underlay::Underlay;
+use parking_lot::Mutex;
 
 use crate::container::names;
 use crate::network::default_bridge;
@@ -52,7 +52,8 @@ impl Networks {
 
     /// The networks for the network layer to restore.
     pub(crate) fn models(&self) -> Vec<model::Network> {
-        self.lock()
+        self.records
+            .lock()
             .values()
             .map(|record| record.network.clone())
             .collect()
@@ -82,7 +83,8 @@ impl Networks {
         let model_spec = to_model_spec(record.network.id, record.network.name, &spec)?;
         record.network = net.replace_network(model_spec).await?;
         record.spec = with_allocations(&spec, &record.network);
-        self.lock()
+        self.records
+            .lock()
             .insert(record.network.id.clone(), record.clone());
         self.store.save_network(&record)
     }
@@ -104,6 +106,7 @@ impl Networks {
             .iter()
             .any(|(pseudo, _)| *pseudo == name.as_str());
         let taken = self
+            .records
             .lock()
             .values()
             .any(|record| record.network.name == name);
@@ -128,7 +131,8 @@ impl Networks {
             let _ = net.remove_network(&record.network.id).await;
             return Err(error.within(format!("create network {name}")));
         }
-        self.lock()
+        self.records
+            .lock()
             .insert(record.network.id.clone(), record.clone());
         Ok(record)
     }
@@ -145,7 +149,9 @@ impl Networks {
         record.network.mtu = mtu;
         record.spec.options.insert(MTU.to_owned(), mtu.to_string());
         self.store.save_network(&record)?;
-        self.lock().insert(record.network.id.clone(), record);
+        self.records
+            .lock()
+            .insert(record.network.id.clone(), record);
         Ok(())
     }
 
@@ -186,7 +192,7 @@ impl Networks {
         }
         // Fails with the names of any attached containers.
         net.remove_network(id).await?;
-        self.lock().remove(id);
+        self.records.lock().remove(id);
         self.store
             .remove_network(id)
             .context(|| format!("remove network {}", record.network.name))?;
@@ -195,7 +201,7 @@ impl Networks {
 
     /// Finds a network by full ID, name or ID prefix.
     pub(crate) fn find(&self, reference: &str) -> Result<NetworkRecord> {
-        let records = self.lock();
+        let records = self.records.lock();
         let named = records
             .values()
             .map(|record| (&record.network.id, &record.network.name));
@@ -205,7 +211,7 @@ impl Networks {
 
     /// Rewrites the record at `path` from memory. Returns `false` if no network has that file.
     pub(crate) fn rewrite(&self, path: &Path) -> Result<bool> {
-        let records = self.lock();
+        let records = self.records.lock();
         let mut all = records.values();
         match all.find(|record| self.store.network_file(&record.network.id) == path) {
             Some(record) => self.store.save_network(record).map(|()| true),
@@ -214,12 +220,12 @@ impl Networks {
     }
 
     pub(crate) fn get(&self, id: &Id) -> Option<NetworkRecord> {
-        self.lock().get(id).cloned()
+        self.records.lock().get(id).cloned()
     }
 
     /// All networks, including the pseudo networks, sorted by name.
     pub(crate) fn list(&self, endpoints_of: impl Fn(&Id) -> Vec<NetworkEndpoint>) -> Vec<Network> {
-        let real = self.lock().values().cloned().collect::<Vec<_>>();
+        let real = self.records.lock().values().cloned().collect::<Vec<_>>();
         let mut networks: Vec<Network> = real
             .into_iter()
             .map(|record| to_api_network(record, &endpoints_of))
@@ -247,10 +253,6 @@ impl Networks {
                 .find(|network| network.spec.name == reference || network.id == reference)
                 .ok_or(error),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Id, NetworkRecord>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

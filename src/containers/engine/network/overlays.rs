@@ -3,7 +3,7 @@
 //! Such a container has one interface on the node's pod network, however many overlays it joins. As for tasks,
 //! membership of an overlay is a set of firewall rules and DNS names, which apply before the container's process starts.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::subnet::Subnet;
@@ -23,15 +23,15 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn set_lookup(core: &Core, list: Option<ListOverlays>) {
-    let guard = core.list_overlays.lock();
-    *guard.unwrap_or_else(PoisonError::into_inner) = list;
+    let mut guard = core.list_overlays.lock();
+    *guard = list;
 }
 
 /// The cluster's overlay networks, or `None` if this node is not in a cluster.
 async fn list(core: &Core) -> Option<Result<Vec<Network>>> {
     let list = {
         let guard = core.list_overlays.lock();
-        guard.unwrap_or_else(PoisonError::into_inner).clone()
+        guard.clone()
     };
     Some(list?().await)
 }

@@ -5,10 +5,11 @@
 //! sees either the guard or the container.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use orc_base::{Error, Id, Name, Result};
 use orc_net::model;
+use parking_lot::Mutex;
 
 use crate::container::names::{self, Reservation};
 use crate::state::records::SandboxRecord;
@@ -39,19 +40,19 @@ pub(crate) struct JoinGuard<'a> {
 impl Sandboxes {
     /// Reserves `name` for the sandbox `id`.
     pub(crate) fn reserve(&self, name: &Name, id: &Id) -> Result<Reservation<'_>> {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         if entries.names.contains_key(name) {
             return Err(Error::conflict(format!("sandbox {name} already exists")));
         }
         entries.names.insert(name.clone(), id.clone());
         drop(entries);
-        let release = |name: &Name| drop(self.lock().names.remove(name));
+        let release = |name: &Name| drop(self.0.lock().names.remove(name));
         Ok(Reservation::new(name.clone(), release))
     }
 
     /// Adds a fully created sandbox. Its name was reserved, or was loaded from disk.
     pub(crate) fn insert(&self, record: SandboxRecord) {
-        let (mut entries, id) = (self.lock(), record.id.clone());
+        let (mut entries, id) = (self.0.lock(), record.id.clone());
         entries.names.insert(record.name.clone(), id.clone());
         let entry = Entry {
             record: Arc::new(record),
@@ -63,35 +64,35 @@ impl Sandboxes {
 
     /// Replaces the record of a sandbox.
     pub(crate) fn update(&self, record: SandboxRecord) {
-        if let Some(entry) = self.lock().sandboxes.get_mut(&record.id) {
+        if let Some(entry) = self.0.lock().sandboxes.get_mut(&record.id) {
             entry.record = Arc::new(record);
         }
     }
 
     /// Removes a sandbox and releases its name.
     pub(crate) fn remove(&self, id: &Id) {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         entries.sandboxes.remove(id);
         entries.names.retain(|_, other| other != id);
     }
 
     /// The sandbox with this ID, unless it is being removed.
     pub(crate) fn get(&self, id: &Id) -> Option<Arc<SandboxRecord>> {
-        let entries = self.lock();
+        let entries = self.0.lock();
         let entry = entries.sandboxes.get(id).filter(|entry| !entry.removing);
         entry.map(|entry| entry.record.clone())
     }
 
     /// Finds a sandbox by full ID, name or ID prefix.
     pub(crate) fn find(&self, reference: &str) -> Result<Arc<SandboxRecord>> {
-        let entries = self.lock();
+        let entries = self.0.lock();
         let id = entries.find(reference)?;
         Ok(entries.sandboxes[&id].record.clone())
     }
 
     /// All sandboxes, sorted by name.
     pub(crate) fn all(&self) -> Vec<Arc<SandboxRecord>> {
-        let entries = self.lock();
+        let entries = self.0.lock();
         let ids = entries.names.values();
         ids.filter_map(|id| Some(entries.sandboxes.get(id)?.record.clone()))
             .collect()
@@ -99,7 +100,7 @@ impl Sandboxes {
 
     /// The network sandboxes for the network layer to restore.
     pub(crate) fn models(&self) -> Vec<model::Sandbox> {
-        let entries = self.lock();
+        let entries = self.0.lock();
         let records = entries.sandboxes.values().map(|entry| &entry.record);
         records
             .filter_map(|record| record.network.clone())
@@ -108,7 +109,7 @@ impl Sandboxes {
 
     /// Begins the creation of a container in a sandbox. Fails if the sandbox is being removed.
     pub(crate) fn join(&self, reference: &str) -> Result<JoinGuard<'_>> {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let id = entries.find(reference)?;
         let entry = entries
             .sandboxes
@@ -134,7 +135,7 @@ impl Sandboxes {
         id: &Id,
         running_container: impl FnOnce() -> Option<Name>,
     ) -> Result<()> {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let Some(entry) = entries.sandboxes.get_mut(id) else {
             return Ok(());
         };
@@ -152,10 +153,6 @@ impl Sandboxes {
         entry.removing = true;
         Ok(())
     }
-
-    fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Entries {
@@ -168,7 +165,7 @@ impl Entries {
 
 impl Drop for JoinGuard<'_> {
     fn drop(&mut self) {
-        if let Some(entry) = self.sandboxes.lock().sandboxes.get_mut(&self.record.id) {
+        if let Some(entry) = self.sandboxes.0.lock().sandboxes.get_mut(&self.record.id) {
             entry.pending_containers -= 1;
         }
     }

@@ -1,11 +1,12 @@
 //! The clients that attach to a container before it starts, and the output that is held for one that comes late.
 
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_runtime::{Attachment, MAX_ATTACHED};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// How long output is held for a client, which may have gone.
@@ -23,7 +24,7 @@ impl EarlyClients {
         &self,
         has_begun: impl FnOnce() -> bool,
     ) -> Result<Option<oneshot::Receiver<Attachment>>> {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         if has_begun() {
             return Ok(None);
         }
@@ -42,28 +43,24 @@ impl EarlyClients {
     /// although the container `awaits_client`, its output is held for [`EarlyClients::take_held`].
     pub(crate) fn connect(&self, awaits_client: bool) -> Result<Vec<OwnedFd>> {
         let mut sockets = Vec::new();
-        for client in lock(&self.waiting).drain(..) {
+        for client in self.waiting.lock().drain(..) {
             let (attachment, socket) = Attachment::new()?;
             sockets.extend(client.send(attachment).ok().map(|()| socket));
         }
         if awaits_client && sockets.is_empty() {
             let (attachment, socket) = Attachment::new()?;
             sockets.push(socket);
-            *lock(&self.held) = Some(attachment);
+            *self.held.lock() = Some(attachment);
             let held = Arc::downgrade(&self.held);
             tokio::spawn(async move {
                 tokio::time::sleep(HOLD_TIMEOUT).await;
-                drop(held.upgrade().and_then(|held| lock(&held).take()));
+                drop(held.upgrade().and_then(|held| held.lock().take()));
             });
         }
         Ok(sockets)
     }
 
     pub(crate) fn take_held(&self) -> Option<Attachment> {
-        lock(&self.held).take()
+        self.held.lock().take()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,11 +4,12 @@
 //! the oldest exited instances are evicted first.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use orc_base::{Error, Id, Result};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::stream::TerminalSize;
+use parking_lot::Mutex;
 
 use crate::container::names::escape;
 
@@ -42,7 +43,7 @@ enum State {
 impl Execs {
     /// Registers an exec instance and returns its ID.
     pub(crate) fn create(&self, container: &Id, spec: &ExecSpec) -> Result<String> {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let existing = entries
             .execs
             .values()
@@ -66,7 +67,7 @@ impl Execs {
 
     /// Claims an exec instance in order to start it. Each can be started only once.
     pub(crate) fn begin_start(&self, id: &str) -> Result<(Id, ExecSpec)> {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let entry = entries.get(id)?;
         match entry.state {
             State::Created => {
@@ -81,7 +82,7 @@ impl Execs {
     }
 
     pub(crate) fn mark_running(&self, id: &str, exec: Arc<orc_runtime::Exec>) {
-        if let Ok(entry) = self.lock().get(id) {
+        if let Ok(entry) = self.0.lock().get(id) {
             entry.pid = Some(exec.pid());
             entry.state = State::Running(exec);
         }
@@ -89,13 +90,13 @@ impl Execs {
 
     /// Records that the process exited or could not be started.
     pub(crate) fn mark_exited(&self, id: &str, code: i32) {
-        if let Ok(entry) = self.lock().get(id) {
+        if let Ok(entry) = self.0.lock().get(id) {
             entry.state = State::Exited(code);
         }
     }
 
     pub(crate) fn inspect(&self, id: &str) -> Result<Exec> {
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let entry = entries.get(id)?;
         Ok(Exec {
             id: id.into(),
@@ -112,7 +113,7 @@ impl Execs {
 
     /// The IDs of a container's execs that have not exited.
     pub(crate) fn unfinished(&self, container: &Id) -> Vec<String> {
-        let entries = self.lock();
+        let entries = self.0.lock();
         let execs = entries.execs.iter();
         execs
             .filter(|(_, entry)| {
@@ -125,7 +126,7 @@ impl Execs {
     /// Resizes the exec's terminal, now or when it starts.
     pub(crate) fn resize(&self, id: &str, size: TerminalSize) -> Result<()> {
         let exec = {
-            let mut entries = self.lock();
+            let mut entries = self.0.lock();
             let entry = entries.get(id)?;
             match &entry.state {
                 State::Created => {
@@ -146,20 +147,17 @@ impl Execs {
 
     /// Removes the execs that were never started in a container that has exited.
     pub(crate) fn remove_unstarted(&self, container: &Id) {
-        self.lock().execs.retain(|_, entry| {
+        self.0.lock().execs.retain(|_, entry| {
             entry.container != *container || !matches!(entry.state, State::Created)
         });
     }
 
     /// Removes all execs of a removed container.
     pub(crate) fn remove_all(&self, container: &Id) {
-        self.lock()
+        self.0
+            .lock()
             .execs
             .retain(|_, entry| entry.container != *container);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

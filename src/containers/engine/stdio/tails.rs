@@ -8,10 +8,11 @@ use std::collections::HashMap;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use orc_base::Result;
+use parking_lot::Mutex;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -96,7 +97,7 @@ impl LogWatcher {
 
 impl Inotify {
     fn watch(self: &Arc<Self>, directory: &Path) -> Result<Arc<WatchedDir>> {
-        let mut watches = self.lock();
+        let mut watches = self.watches.lock();
         let flags = WatchFlags::MODIFY | WatchFlags::CREATE | WatchFlags::MOVED_TO;
         let descriptor = inotify::add_watch(self.inotify.get_ref(), directory, flags)?;
         // inotify returns the same descriptor for a directory that is already watched.
@@ -113,27 +114,28 @@ impl Inotify {
     }
 
     fn wake(&self, descriptor: i32) {
-        let watched = self.lock().get(&descriptor).and_then(Weak::upgrade);
+        let watched = self.watches.lock().get(&descriptor).and_then(Weak::upgrade);
         if let Some(watched) = watched {
             watched.changed.notify_waiters();
         }
     }
 
     fn wake_all(&self) {
-        let all: Vec<Arc<WatchedDir>> = self.lock().values().filter_map(Weak::upgrade).collect();
+        let all: Vec<Arc<WatchedDir>> = self
+            .watches
+            .lock()
+            .values()
+            .filter_map(Weak::upgrade)
+            .collect();
         for watched in all {
             watched.changed.notify_waiters();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<i32, Weak<WatchedDir>>> {
-        self.watches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for WatchedDir {
     fn drop(&mut self) {
-        let mut watches = self.watcher.lock();
+        let mut watches = self.watcher.watches.lock();
         // Another reader may have subscribed meanwhile and received the same descriptor.
         if watches
             .get(&self.descriptor)

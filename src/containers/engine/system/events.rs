@@ -4,12 +4,13 @@
 //! engine.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::stream;
 use orc_base::{Clock, Error, Result};
 use orc_host::event::{Event, EventFilter, Origin, Subject};
 use orc_host::stream::Stream;
+use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -76,7 +77,7 @@ impl EventBus {
         id: &str,
         attributes: BTreeMap<String, String>,
     ) {
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.history.lock();
         let event = Arc::new(Event {
             time: self.clock.now(),
             origin,
@@ -95,7 +96,7 @@ impl EventBus {
         let (history, receiver) = {
             // `emit` takes the same lock, so no event is missed or duplicated between the history and the
             // subscription.
-            let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut history = self.history.lock();
             let mut replayed = Vec::new();
             if filter.since.or(filter.until).is_some() {
                 for (origin, history) in Origin::ALL.into_iter().zip(history.iter_mut()) {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use orc_base::{Error, Id, Result, fs};
 use orc_host::volume::Volume;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::container::names::escape;
 use crate::state::records::VolumeRecord;
@@ -63,7 +63,7 @@ impl Records {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<String, VolumeRecord>> {
-        lock(&self.by_name)
+        self.by_name.lock()
     }
 
     pub(super) fn record(&self, name: &str) -> Result<VolumeRecord> {
@@ -109,10 +109,6 @@ impl Records {
         }
         Ok(())
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(super) fn not_found(name: &str) -> Error {

@@ -10,19 +10,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Id, Kind, Name, Result, Time, fs};
 use orc_host::volume::{LOCAL, STAYS, Volume, VolumeSpec};
 use orc_linux::root::Root;
+use parking_lot::Mutex;
 use rustix::fs::{CWD, Mode, OFlags, RenameFlags};
 
 use crate::state::records::{FORMAT, VolumeRecord};
 use crate::state::store::{REMOVING_FILE, Store};
 use crate::volume::backing::{self, Backing, FileSystem, parse_backing};
 use crate::volume::copy;
-use crate::volume::driver::{CheckUnused, Records, VolumeDriver, lock, not_found};
+use crate::volume::driver::{CheckUnused, Records, VolumeDriver, not_found};
 
 /// Holds a copy that is in progress.
 pub(super) const STAGING_DIR: &str = "filling";
@@ -187,7 +187,7 @@ impl LocalVolumes {
         filesystem: &FileSystem,
         owner: Option<&Id>,
     ) -> Result<()> {
-        let (mut mount_owners, data) = (lock(&self.mount_owners), self.store.volume_data(name));
+        let (mut mount_owners, data) = (self.mount_owners.lock(), self.store.volume_data(name));
         if !backing::is_mounted(&data)? {
             filesystem
                 .mount(&data)
@@ -218,7 +218,7 @@ impl LocalVolumes {
 
     /// Unmounts the unused volumes that the previous daemon left mounted.
     pub(crate) fn unmount_unused(&self) -> Result<()> {
-        let mount_owners = lock(&self.mount_owners);
+        let mount_owners = self.mount_owners.lock();
         let unused = self.records.list().into_iter().filter(|volume| {
             !volume.options.is_empty() && !mount_owners.contains_key(&volume.name)
         });
@@ -345,14 +345,15 @@ impl VolumeDriver for LocalVolumes {
     }
 
     fn adopt_mount(&self, name: &str, owner: &Id) {
-        lock(&self.mount_owners)
+        self.mount_owners
+            .lock()
             .entry(name.to_owned())
             .or_default()
             .insert(owner.clone());
     }
 
     fn release(&self, owner: &Id) -> Result<()> {
-        let mut mount_owners = lock(&self.mount_owners);
+        let mut mount_owners = self.mount_owners.lock();
         let mut errors = Vec::new();
         mount_owners.retain(|name, owners| {
             if !owners.remove(owner) || !owners.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use futures_util::StreamExt;
@@ -29,11 +29,7 @@ use crate::volume::{in_place, replaced};
 
 impl Engine {
     fn snapshot(&self, id: &str) -> Result<Arc<HeldSnapshot>> {
-        let snapshots = self
-            .core
-            .snapshots
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let snapshots = self.core.snapshots.lock();
         snapshots
             .get(id)
             .and_then(Weak::upgrade)
@@ -62,11 +58,7 @@ impl Snapshots for Engine {
                 .await
                 .context(|| "take a snapshot")?,
         );
-        let mut snapshots = self
-            .core
-            .snapshots
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut snapshots = self.core.snapshots.lock();
         snapshots.retain(|_, snapshot| snapshot.strong_count() > 0);
         snapshots.insert(held.info.id.clone(), Arc::downgrade(&held));
         Ok(lease(held.info.clone(), held))

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 
 use orc_base::failpoint::failpoint;
@@ -18,6 +17,7 @@ use orc_host::storage::CheckFinding;
 use orc_host::volume::snapshot::Generations;
 use orc_host::volume::{LOCAL, VolumeSpec};
 use orc_snapshot::{delta, frames};
+use parking_lot::MutexGuard;
 
 use crate::core::Core;
 use crate::state::store::STANDBY_DIR;
@@ -130,11 +130,7 @@ impl<'a> StandbyCopy<'a> {
     }
 
     fn verified_until(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
-        self.core
-            .volumes
-            .verified_until
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.core.volumes.verified_until.lock()
     }
 
     /// Drops the damaged files from `signature`, and fails if there are any.

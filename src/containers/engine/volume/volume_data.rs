@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use futures_util::TryStreamExt;
@@ -30,7 +30,7 @@ use orc_archive::pipe::tar_stream;
 impl Engine {
     pub(super) fn replica(&self, id: &str) -> Result<Arc<Replica>> {
         let replicas = self.core.replicas.lock();
-        let replicas = replicas.unwrap_or_else(PoisonError::into_inner);
+        let replicas = replicas;
         let found = replicas.get(id).and_then(Weak::upgrade);
         found.ok_or_else(|| Error::not_found("the partial copy no longer exists"))
     }
@@ -109,7 +109,7 @@ impl VolumeData for Engine {
         let (id, directory) = (Id::random().to_string(), self.core.store.dirs().volumes());
         let replica = Replica::create(&directory)?;
         let replicas = self.core.replicas.lock();
-        let mut replicas = replicas.unwrap_or_else(PoisonError::into_inner);
+        let mut replicas = replicas;
         replicas.retain(|_, replica| replica.strong_count() > 0);
         replicas.insert(id.clone(), Arc::downgrade(&replica));
         Ok(lease(id, replica))

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use orc_base::{Context, Error, Id, Kind, Name, Result, Time, fs};
 use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeSpec, csi};
 use orc_linux::root::Root;
+use parking_lot::Mutex;
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::state::store::Store;

@@ -7,13 +7,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Header, MessageType, Query, ResponseCode};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use hickory_server::net::xfer::Protocol;
 use orc_base::{Error, Result};
+use parking_lot::Mutex;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
@@ -114,7 +115,7 @@ impl Forwarder {
     }
 
     fn host_servers(&self) -> Vec<Nameserver> {
-        let mut host = self.host.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut host = self.host.lock();
         host.take_if(|(read_at, _)| read_at.elapsed() >= RESOLV_CONF_TTL);
         let (_, servers) = host.get_or_insert_with(|| {
             let resolver = ResolvConf::read(&self.resolv_conf)

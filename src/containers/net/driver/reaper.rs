@@ -8,11 +8,12 @@
 //! Links are identified by ifindex, which is not reused, so a new link with the same name is safe.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use orc_base::{Context, Result};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::kernel::route::Rtnetlink;
@@ -52,14 +53,14 @@ impl Reaper {
 
     /// Queues a link for deletion.
     pub(crate) fn delete(&self, link: u32) {
-        lock(&self.pending).insert(link);
+        self.pending.lock().insert(link);
         // The thread exits only when `self` is dropped, so this cannot fail.
         let _ = self.jobs.send(Job::Delete(link));
     }
 
     /// The links that are queued for deletion, and must not be reused.
     pub(crate) fn pending(&self) -> HashSet<u32> {
-        lock(&self.pending).clone()
+        self.pending.lock().clone()
     }
 
     /// Fires when all links queued so far are deleted.
@@ -70,17 +71,13 @@ impl Reaper {
     }
 }
 
-fn lock(pending: &PendingLinks) -> MutexGuard<'_, HashSet<u32>> {
-    pending.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn run(mut routes: Rtnetlink, jobs: &Receiver<Job>, pending: &PendingLinks) {
     while let Ok(first) = jobs.recv() {
         let Batch { links, waiters } = collect_batch(first, jobs);
         if let Err(error) = routes.delete_links(&links) {
             tracing::warn!(%error, "cannot delete leftover container interfaces");
         }
-        lock(pending).retain(|link| !links.contains(link));
+        pending.lock().retain(|link| !links.contains(link));
         for waiter in waiters {
             let _ = waiter.send(());
         }

@@ -7,9 +7,9 @@
 use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use orc_base::{Context, Error, Result};
+use parking_lot::Mutex;
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{
@@ -204,7 +204,7 @@ impl Ipv6Sysctls {
 /// all: 3 ms per start with 1,000 containers. So it is replaced after [`MAX_PROCFS_USES`] lookups.
 fn open_in_private_procfs(path: &str) -> Result<OwnedFd, Errno> {
     static PROCFS: Mutex<Option<(OwnedFd, usize)>> = Mutex::new(None);
-    let mut current = PROCFS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut current = PROCFS.lock();
     let (procfs, uses) = match current.take() {
         Some((procfs, uses)) if uses < MAX_PROCFS_USES => (procfs, uses),
         _ => {

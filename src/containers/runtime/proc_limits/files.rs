@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
     OpenFlags, ReplyAttr, ReplyData, ReplyEntry, ReplyOpen, Request,
 };
+use parking_lot::Mutex;
 
 use crate::proc_limits::view::{FILES, View};
 
@@ -93,10 +94,7 @@ impl Filesystem for ProcFs {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let mut snapshots = self
-            .snapshots
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut snapshots = self.snapshots.lock();
         if offset == 0 || !snapshots.contains_key(&handle.0) {
             let path = FILES.get(ino.0.wrapping_sub(FIRST_FILE_INODE) as usize);
             let Some(Ok(text)) = path.map(|path| self.view.render(path)) else {

@@ -5,12 +5,13 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use orc_base::{Clock, Context, Error, Kind, Result};
 use orc_host::container::UserIds;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::cgroup::Layout;
@@ -143,18 +144,14 @@ impl ShimHandle {
     /// A duplicate of the write end of stdin, or of the terminal. `None` if the container has neither or
     /// stdin was closed.
     pub async fn stdin(&self) -> Result<Option<OwnedFd>> {
-        let stdin = self.stdin.lock().unwrap_or_else(PoisonError::into_inner);
+        let stdin = self.stdin.lock();
         let fd = self.terminal.as_ref().or(stdin.as_ref());
         fd.map(duplicate).transpose().context(|| "duplicate stdin")
     }
 
     /// Closes stdin. The container sees EOF once all duplicates are closed too. Does nothing for a terminal.
     pub async fn close_stdin(&self) -> Result<()> {
-        let stdin = self
-            .stdin
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let stdin = self.stdin.lock().take();
         match stdin {
             Some(_) => self.control.send(ShimRequest::CloseStdin, &[]).await,
             None => Ok(()),

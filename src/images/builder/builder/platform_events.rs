@@ -1,12 +1,12 @@
 //! Presents the builds for several platforms, which run in turn, as one sequence of steps.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use orc_host::image::build::{BuildEvent, BuildStep};
 use orc_registry::oci::platform::Platform;
+use parking_lot::Mutex;
 
-use crate::executor::shared::lock;
 use crate::request::Events;
 
 /// Renumbers steps, prefixes their stages with the platform, and reports each warning once.
@@ -35,7 +35,7 @@ impl PlatformEvents {
 
     /// Attributes the following events to `platform`.
     pub(crate) fn begin(&self, platform: &Platform) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.platform = platform.to_string();
         state.offset = state.steps.len();
     }
@@ -43,7 +43,7 @@ impl PlatformEvents {
 
 impl Events for PlatformEvents {
     fn report(&self, mut event: BuildEvent) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         match &mut event {
             BuildEvent::Planned(steps) => {
                 for step in steps.iter_mut() {

@@ -2,8 +2,8 @@
 //! continues.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use orc_archive::compression::Compression;
@@ -73,8 +73,8 @@ impl Blobs {
         Ok(Some(blob))
     }
 
-    fn states(&self) -> std::sync::MutexGuard<'_, HashMap<Digest, State>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn states(&self) -> parking_lot::MutexGuard<'_, HashMap<Digest, State>> {
+        self.0.lock()
     }
 }
 

@@ -9,13 +9,14 @@ use std::fs::File;
 use std::io::BufReader;
 use std::os::fd::AsFd;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use orc_archive::linux::metadata;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Context, Error, Result};
 use orc_notation::digest::{Digest, Hasher};
+use parking_lot::Mutex;
 use rustix::fs::OFlags;
 
 use crate::cache::key::KeyHasher;
@@ -43,7 +44,7 @@ struct Generations {
 
 impl Fingerprints {
     fn get(&self, stamp: &FileStamp) -> Option<Digest> {
-        let mut generations = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut generations = self.0.lock();
         if let Some(digest) = generations.young.get(stamp) {
             return Some(digest.clone());
         }
@@ -57,7 +58,7 @@ impl Fingerprints {
         if now - stamp.ctime.0.max(stamp.mtime.0) < RACY_WINDOW_SECS {
             return;
         }
-        let mut generations = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut generations = self.0.lock();
         generations.put(stamp, digest.clone());
     }
 

@@ -25,7 +25,7 @@ use orc_notation::digest::Digest;
 use crate::cache::key::KeyHasher;
 use crate::copy::select::Selector;
 use crate::copy::{Copier, CopySource};
-use crate::executor::shared::{BuildState, lock};
+use crate::executor::shared::BuildState;
 use crate::executor::step_copy::Tree;
 use crate::rootfs::layer_chain::LayerChain;
 use crate::rootfs::overlay::{UpperLayer, mount_overlay};
@@ -349,7 +349,7 @@ fn write(path: &Path, bytes: &[u8], mode: u32, owner: (u32, u32)) -> Result<()> 
 /// Returns the build's tmpfs for secrets, mounting it on first use.
 fn secrets_dir(shared: &BuildState) -> Result<PathBuf> {
     let key = Digest::of(b"secrets");
-    let mut paths = lock(&shared.mount_paths);
+    let mut paths = shared.mount_paths.lock();
     if let Some(path) = paths.get(&key) {
         return Ok(path.clone());
     }
@@ -409,7 +409,7 @@ fn bind_source_in_image(
         return Ok(shared.work_dir.mount(&mount, "image")?.join(found.path));
     }
     let key = chain.identity();
-    let mut paths = lock(&shared.mount_paths);
+    let mut paths = shared.mount_paths.lock();
     if let Some(path) = paths.get(&key) {
         return Ok(path.join(found.path));
     }
@@ -426,13 +426,13 @@ fn bind_source_in_context(
     writable: bool,
 ) -> Result<PathBuf> {
     let (selected, digest) = select_and_hash(shared, view, source)?;
-    if !writable && let Some(path) = lock(&shared.mount_paths).get(&digest) {
+    if !writable && let Some(path) = shared.mount_paths.lock().get(&digest) {
         return Ok(path.clone());
     }
     let directory = shared.work_dir.create_subdir("context")?;
     let path = copy_out(shared, view, &selected, &directory)?;
     if !writable {
-        lock(&shared.mount_paths).insert(digest, path.clone());
+        shared.mount_paths.lock().insert(digest, path.clone());
     }
     Ok(path)
 }

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use orc_base::clock::SystemClock;
@@ -74,13 +75,13 @@ impl BuildState {
     /// Returns a read-only view of `chain`, mounting it on first use.
     pub(crate) fn view(&self, chain: &LayerChain) -> Result<Arc<View>> {
         let identity = chain.identity();
-        if let Some(view) = lock(&self.views).get(&identity) {
+        if let Some(view) = self.views.lock().get(&identity) {
             return Ok(view.clone());
         }
         let lowers = chain.lowers(self.layers())?;
         let root = Root::from_fd(overlay::mount_overlay(&lowers, None, &self.empty_dir)?);
         let view = Arc::new(View::for_image(root));
-        lock(&self.views).insert(identity, view.clone());
+        self.views.lock().insert(identity, view.clone());
         Ok(view)
     }
 
@@ -100,9 +101,4 @@ impl BuildState {
     pub(crate) fn step_number(&self, step: StepId) -> usize {
         self.step_offset.get().copied().unwrap_or(0) + step
     }
-}
-
-/// Ignores poisoning. Use it only for data that a panic cannot leave inconsistent.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -13,10 +13,11 @@ use std::ffi::{OsStr, OsString};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use orc_image::store::cache_mount::CacheMount;
+use parking_lot::Mutex;
 use rustix::fs::CWD;
 use rustix::mount::{MoveMountFlags, UnmountFlags, move_mount, unmount};
 
@@ -82,27 +83,24 @@ impl WorkDir {
         let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
         move_mount(mount.as_fd(), c"", CWD, &path, flags)
             .context(|| format!("mount on {}", path.display()))?;
-        let mut mounts = self.mounts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut mounts = self.mounts.lock();
         mounts.push(path.clone());
         Ok(path)
     }
 
     /// Keeps the mirror of a context from other builds until this one ends.
     pub(crate) fn hold(&self, transfer: String, mirror: Arc<CacheMount>) {
-        self.mirrors
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(transfer, mirror);
+        self.mirrors.lock().insert(transfer, mirror);
     }
 
     /// The mirror that this build has already updated with `transfer`, for another platform.
     pub(crate) fn held(&self, transfer: &str) -> Option<Arc<CacheMount>> {
-        let mirrors = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mirrors = self.mirrors.lock();
         mirrors.get(transfer).cloned()
     }
 
     fn unmount(&self) -> Result<()> {
-        let mounts = self.mounts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mounts = self.mounts.lock();
         let results = mounts.iter().rev().map(|path| detach(path));
         Error::all(results.filter_map(Result::err))
     }

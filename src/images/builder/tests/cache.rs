@@ -34,7 +34,7 @@ async fn local_cache_round_trips() {
         let mut options = second.spec(DOCKERFILE);
         options.cache_from = vec![format!("type=local,src={}", cache_dir.display())];
         let (runner, events) = (second.runner.clone(), second.events.clone());
-        crate::executor::shared::lock(&second.runner.steps).clear();
+        second.runner.steps.lock().clear();
         let image = images
             .build(options, None, runner, events)
             .await
@@ -132,7 +132,7 @@ async fn registry_cache_round_trips() {
         let mut options = fixture.spec(DOCKERFILE);
         options.cache_from = vec![format!("type=registry,ref={from}")];
         options.cache_to = vec!["type=inline".into()];
-        crate::executor::shared::lock(&fixture.runner.steps).clear();
+        fixture.runner.steps.lock().clear();
         let (runner, events) = (fixture.runner.clone(), fixture.events.clone());
         let built = images.build(options, None, runner, events).await.unwrap();
         assert_eq!(

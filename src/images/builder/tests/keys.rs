@@ -219,7 +219,7 @@ async fn args_base_image_settings_and_epoch_invalidate_the_cache() {
         rerun_steps(&fixture, fixture.spec(DOCKERFILE)).await,
         ["RUN"]
     );
-    *crate::executor::shared::lock(&fixture.runner.settings) = "more memory".into();
+    *fixture.runner.settings.lock() = "more memory".into();
     assert_eq!(
         rerun_steps(&fixture, fixture.spec(DOCKERFILE)).await,
         ["RUN"]

@@ -6,7 +6,6 @@ use std::time::Duration;
 use orc_host::image::build::{BuildEvent, Secret, SshAgent, StepState};
 
 use super::support::new_fixture;
-use crate::executor::shared::lock;
 use crate::runner::StepMount;
 use orc_dockerfile::graph::Network;
 
@@ -61,7 +60,7 @@ async fn run_gets_env_user_workdir_and_network() {
             format!("644 0:0 = {value}")
         );
     }
-    let steps = lock(&fixture.runner.steps).clone();
+    let steps = fixture.runner.steps.lock().clone();
     assert_eq!(steps[0].user, "app");
     assert_eq!(steps[0].working_dir, "/usr");
     assert_eq!(steps[0].network, Network::None);
@@ -112,7 +111,7 @@ async fn mounts_are_visible_but_not_committed() {
     for absent in ["hush", "kept", "gone", "tool"] {
         assert!(!tree.contains(absent), "{absent}: {tree}");
     }
-    let steps = lock(&fixture.runner.steps).clone();
+    let steps = fixture.runner.steps.lock().clone();
     let with_agent = steps.iter().find(|step| {
         let mut mounts = step.mounts.iter();
         mounts.any(|mount| matches!(mount, StepMount::Agent { .. }))
@@ -275,7 +274,7 @@ async fn heredoc_scripts_are_mounted_as_files() {
     let dockerfile = "FROM base\nRUN <<EOF\n#!/bin/tool\nwords\nEOF";
     // The build fails because the fake runner takes the script's path for an unknown command.
     let _ = fixture.build(dockerfile).await;
-    let step = lock(&fixture.runner.steps)[0].clone();
+    let step = fixture.runner.steps.lock()[0].clone();
     let script = step.mounts.iter().find_map(|mount| match mount {
         StepMount::Bind {
             target, readonly, ..

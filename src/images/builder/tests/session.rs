@@ -1,7 +1,7 @@
 //! Builds whose files and secrets come from a session, and builds for several platforms.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::Result;
@@ -10,9 +10,9 @@ use orc_host::image::build::{BuildSpec, ContextSource, DockerfileSource};
 use orc_host::image::build_session::{BuildResult, BuildSession, FileFilter, TransferProgress};
 use orc_notation::reference::Reference;
 use orc_registry::oci::platform::Platform;
+use parking_lot::Mutex;
 
 use super::support::{Fixture, new_fixture};
-use crate::executor::shared::lock;
 use crate::request::Request;
 
 /// Serves the same files for every directory, ignoring the filter.
@@ -35,7 +35,9 @@ impl BuildSession for FakeSession {
         let destination = orc_archive::linux::mirror::Mirror::files((*destination).as_ref());
         std::fs::create_dir(&destination)?;
         let FileFilter { paths, excludes } = filter;
-        lock(&self.requests).push(format!("{name} {paths:?} {excludes:?}"));
+        self.requests
+            .lock()
+            .push(format!("{name} {paths:?} {excludes:?}"));
         std::fs::write(destination.join("Dockerfile"), &self.dockerfile)?;
         std::fs::write(destination.join(".dockerignore"), "/*.log\n!a.log")?;
         for name in ["a.log", "b.log", "[id]"] {
@@ -57,7 +59,7 @@ impl BuildSession for FakeSession {
     }
 
     fn deliver(&self, result: BuildResult) {
-        *lock(&self.result) = Some(result);
+        *self.result.lock() = Some(result);
     }
 }
 
@@ -93,7 +95,7 @@ async fn only_what_steps_read_is_requested() {
         FROM scratch\nENV KIND=log\nCOPY ./*.$KIND /\nCOPY --from=extra . /extra\n\
         RUN --mount=source=[id],target=/m --mount=type=secret,id=s show /run/secrets/s";
     let session = build_in_session(&fixture, dockerfile).await.unwrap();
-    let mut requests = lock(&session.requests).clone();
+    let mut requests = session.requests.lock().clone();
     requests.sort();
     let expected = [
         r#"context ["*.log", "\\[id\\]"] ["*.log", "!a.log"]"#,
@@ -111,7 +113,7 @@ async fn only_what_steps_read_is_requested() {
 
     // The result is not stored as an image, but another build can use it while the session holds it.
     assert!(fixture.images.list().unwrap().is_empty());
-    let digest = lock(&session.result).as_ref().unwrap().digest.clone();
+    let digest = session.result.lock().as_ref().unwrap().digest.clone();
     let mut child = fixture.spec("FROM parent");
     child
         .contexts

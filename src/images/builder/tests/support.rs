@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 
 use orc_base::Result;
@@ -18,7 +19,6 @@ use orc_notation::reference::Reference;
 use orc_registry::client::config::RegistryConfig;
 
 use crate::builder::Builder;
-use crate::executor::shared::lock;
 use crate::fake::FakeRunner;
 use crate::request::{Events, Request};
 use crate::rootfs::overlay::mount_overlay;
@@ -30,7 +30,7 @@ pub(super) struct EventLog(Mutex<Vec<BuildEvent>>);
 
 impl Events for EventLog {
     fn report(&self, event: BuildEvent) {
-        lock(&self.0).push(event);
+        self.0.lock().push(event);
     }
 }
 
@@ -159,8 +159,8 @@ impl Fixture {
     }
 
     pub(super) async fn build_spec(&self, options: BuildSpec) -> Result<Image> {
-        lock(&self.events.0).clear();
-        lock(&self.runner.steps).clear();
+        self.events.0.lock().clear();
+        self.runner.steps.lock().clear();
         let (runner, events) = (self.runner.clone(), self.events.clone());
         let built = self.images.build(options, None, runner, events).await;
         built.map(|image| image.expect("only a check-only build returns no image"))
@@ -171,7 +171,7 @@ impl Fixture {
     }
 
     pub(super) fn events(&self) -> Vec<BuildEvent> {
-        lock(&self.events.0).clone()
+        self.events.0.lock().clone()
     }
 
     /// The text and final state of each step, in step order.
@@ -213,7 +213,7 @@ impl Fixture {
 
     /// The number of `RUN` commands that were executed.
     pub(super) fn run_count(&self) -> usize {
-        lock(&self.runner.steps).len()
+        self.runner.steps.lock().len()
     }
 
     /// Lists the files of an image, one `path mode uid:gid content` per line.

@@ -351,11 +351,11 @@ async fn an_archive_without_names_loads_by_id() {
 #[tokio::test]
 async fn load_reports_moved_tag() {
     #[derive(Default)]
-    struct StatusRecorder(std::sync::Mutex<Vec<String>>);
+    struct StatusRecorder(parking_lot::Mutex<Vec<String>>);
     impl ProgressSink for StatusRecorder {
         fn report(&self, event: Progress) {
             if event.layer.is_none() {
-                self.0.lock().unwrap().push(event.status);
+                self.0.lock().push(event.status);
             }
         }
     }
@@ -366,7 +366,7 @@ async fn load_reports_moved_tag() {
     let loaded = fixture.images.load(&archive[..], &recorder).await.unwrap();
     assert_ne!(loaded[0].image.id, old.id);
     assert_eq!(
-        *recorder.0.lock().unwrap(),
+        *recorder.0.lock(),
         [format!(
             "The image app:1 already exists, renaming the old one with ID {} to empty string",
             old.id
@@ -381,11 +381,7 @@ async fn load_reports_moved_tag() {
             .is_empty()
     );
     fixture.images.load(&archive[..], &recorder).await.unwrap();
-    assert_eq!(
-        recorder.0.lock().unwrap().len(),
-        1,
-        "the tag does not move again"
-    );
+    assert_eq!(recorder.0.lock().len(), 1, "the tag does not move again");
 }
 
 #[tokio::test]
@@ -620,11 +616,11 @@ async fn serve_http(head: &'static str, body: Vec<u8>) -> String {
 
 /// Records progress events.
 #[derive(Default)]
-struct Recorder(std::sync::Mutex<Vec<Progress>>);
+struct Recorder(parking_lot::Mutex<Vec<Progress>>);
 
 impl ProgressSink for Recorder {
     fn report(&self, event: Progress) {
-        self.0.lock().unwrap().push(event);
+        self.0.lock().push(event);
     }
 }
 
@@ -644,7 +640,7 @@ async fn imports_from_url() {
     let comment = &image.history[0].comment;
     assert!(comment.starts_with("Imported from http://"), "{comment}");
     assert!(!comment.contains("secret"), "{comment}");
-    let events = recorder.0.into_inner().unwrap();
+    let events = recorder.0.into_inner();
     let is_download_progress =
         |event: &Progress| event.status == "Downloading" && event.bytes.unwrap().0 > 1 << 20;
     assert!(events.iter().any(is_download_progress), "{events:?}");

@@ -6,9 +6,9 @@
 //! garbage.
 
 use std::collections::HashSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use orc_notation::digest::Digest;
@@ -36,7 +36,7 @@ impl Lease {
 
     /// Suspends garbage collection until [`LEASE_DURATION`] after the last call.
     pub(super) fn renew(&self, now: Instant) -> Ingest {
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held.lock();
         let (ingest, until) = held.get_or_insert_with(|| (self.store.begin_ingest(), now));
         *until = now + LEASE_DURATION;
         ingest.clone()
@@ -54,13 +54,13 @@ impl Lease {
     }
 
     fn blobs(&self) -> MutexGuard<'_, HashSet<Digest>> {
-        self.blobs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.blobs.lock()
     }
 
     /// Releases the lease if it has expired.
     pub(super) async fn expire(&self, now: Instant) {
         let expired = {
-            let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut held = self.held.lock();
             held.take_if(|(_, until)| *until <= now)
         };
         if let Some((ingest, _)) = expired {

@@ -6,13 +6,14 @@
 
 use std::collections::HashMap;
 use std::io::Write;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::body::Incoming as Received;
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard as AsyncGuard, mpsc};
 use tokio::time::{Instant, timeout};
 
@@ -54,7 +55,7 @@ impl Uploads {
 
     /// Starts an upload and returns its ID.
     pub(super) fn begin(&self, repository: &str, now: Instant) -> Result<String, RegistryError> {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         if open.len() >= MAX_UPLOADS {
             return Err(RegistryError::new(
                 StatusCode::TOO_MANY_REQUESTS,
@@ -80,17 +81,17 @@ impl Uploads {
         id: &str,
         now: Instant,
     ) -> Result<Arc<Upload>, RegistryError> {
-        let found = lock(&self.open).get(id).cloned();
+        let found = self.open.lock().get(id).cloned();
         let upload = found
             .filter(|upload| upload.repository == repository)
             .ok_or_else(RegistryError::upload_unknown)?;
-        *lock(&upload.last_active) = now;
+        *upload.last_active.lock() = now;
         Ok(upload)
     }
 
     /// Discards an upload and its data.
     pub(super) fn cancel(&self, id: &str) {
-        lock(&self.open).remove(id);
+        self.open.lock().remove(id);
     }
 
     /// Verifies the received data against `digest` and stores it as a blob.
@@ -114,9 +115,9 @@ impl Uploads {
 
     /// Discards abandoned uploads.
     pub(super) fn expire(&self, now: Instant) {
-        lock(&self.open).retain(|_, upload| {
+        self.open.lock().retain(|_, upload| {
             let busy = upload.file.try_lock().is_err();
-            busy || now.duration_since(*lock(&upload.last_active)) < UPLOAD_TTL
+            busy || now.duration_since(*upload.last_active.lock()) < UPLOAD_TTL
         });
     }
 }
@@ -156,7 +157,7 @@ impl Upload {
         // A chunk may be partly written, so the upload cannot be resumed.
         written.map_err(|error| Error::from(error).within("write the upload"))?;
         *file = Some(incoming);
-        *lock(&self.last_active) = Instant::now();
+        *self.last_active.lock() = Instant::now();
         received.map(|()| size)
     }
 
@@ -225,8 +226,4 @@ fn write(
         }
     }
     (incoming, Ok(()))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

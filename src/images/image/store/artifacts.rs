@@ -9,12 +9,12 @@ use orc_base::Result;
 use orc_notation::reference::Reference;
 
 use crate::store::index::StoredIndex;
-use crate::store::{GcMode, Ingest, Store, lock};
+use crate::store::{GcMode, Ingest, Store};
 
 impl Store {
     /// All artifacts by name.
     pub(crate) fn artifacts(&self) -> BTreeMap<Reference, StoredIndex> {
-        lock(&self.0.catalog).artifacts().clone()
+        self.0.catalog.lock().artifacts().clone()
     }
 
     /// Stores an artifact under `name`. Its blobs must have been added during `ingest`. Blocking.

@@ -18,7 +18,7 @@ use crate::store::cache_records::{
     CacheEntry, CacheKind, CachePrune, CachePruned, CacheRecord, Records, select_for_prune,
 };
 use crate::store::usage::Usage;
-use crate::store::{GcMode, Ingest, Store, lock};
+use crate::store::{GcMode, Ingest, Store};
 
 const FILE: &str = "cache.json";
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -67,7 +67,7 @@ impl Cache {
 impl Store {
     /// Returns the record for `key` if its files are all present. They are kept until `_ingest` ends.
     pub fn cache_get(&self, _ingest: &Ingest, key: &Digest) -> Option<CacheRecord> {
-        let mut cache = lock(&self.0.cache);
+        let mut cache = self.0.cache.lock();
         let record = cache.records.get(key)?;
         let layer = record.layer.as_ref();
         let blob = record.blob.as_ref();
@@ -95,7 +95,7 @@ impl Store {
             return Err(Error::not_found(format!("blob {} not found", blob.digest)));
         }
         record.size_bytes = layer + record.blob.as_ref().map_or(0, |blob| blob.size);
-        let mut cache = lock(&self.0.cache);
+        let mut cache = self.0.cache.lock();
         cache.held.insert(record.key.clone());
         if cache.records.has(&record) {
             cache.records.touch(&record.key, record.last_used);
@@ -148,7 +148,7 @@ impl Store {
     pub fn cache_remove(&self, keys: &[Digest]) -> Result<Vec<Digest>> {
         let mut removed = Vec::new();
         {
-            let mut cache = lock(&self.0.cache);
+            let mut cache = self.0.cache.lock();
             for key in keys {
                 if self.cache_evict(&mut cache, key)? {
                     removed.push(key.clone());
@@ -190,12 +190,12 @@ impl Store {
 
     /// Sets the size limit, which is enforced when no build is running. Zero means unlimited.
     pub fn set_cache_limit(&self, bytes: u64) {
-        lock(&self.0.cache).limit_bytes = bytes;
+        self.0.cache.lock().limit_bytes = bytes;
     }
 
     /// Checks `cache.json` and returns its path and the problem, if any. With `repair`, rewrites the file.
     pub(super) fn cache_problem(&self, repair: bool) -> Result<Option<(String, String)>> {
-        let mut cache = lock(&self.0.cache);
+        let mut cache = self.0.cache.lock();
         let problem = match fs::read_json::<Records>(&cache.path, MAX_FILE_BYTES) {
             Err(error) if error.kind() != Kind::NotFound => error.to_string(),
             _ => return Ok(None),
@@ -207,17 +207,17 @@ impl Store {
     }
 
     pub(super) fn cache_gc_roots(&self) -> (HashSet<Digest>, HashSet<Digest>) {
-        lock(&self.0.cache).records.referenced()
+        self.0.cache.lock().records.referenced()
     }
 
     /// The keys of records that are not yet durable. The caller's next sync covers them.
     pub(super) fn cache_unsynced(&self) -> BTreeSet<Digest> {
-        lock(&self.0.cache).records.unsynced()
+        self.0.cache.lock().records.unsynced()
     }
 
     /// Marks these records as durable after a sync.
     pub(super) fn cache_mark_synced(&self, keys: &BTreeSet<Digest>) {
-        let mut cache = lock(&self.0.cache);
+        let mut cache = self.0.cache.lock();
         if cache.records.mark_synced(keys)
             && let Err(error) = cache.write(self.0.durability)
         {
@@ -229,14 +229,14 @@ impl Store {
     /// if any.
     pub(super) fn cache_trim_and_save(&self) -> Result<Option<GcMode>> {
         let (held, limit) = {
-            let mut cache = lock(&self.0.cache);
+            let mut cache = self.0.cache.lock();
             if cache.held.is_empty() && !cache.dirty {
                 return Ok(None);
             }
             (std::mem::take(&mut cache.held), cache.limit_bytes)
         };
         self.cache_measure(|key| held.contains(key))?;
-        let mut cache = lock(&self.0.cache);
+        let mut cache = self.0.cache.lock();
         let removed = match limit {
             0 => Vec::new(),
             _ => self.cache_keys_over_limit(&cache, limit),
@@ -274,11 +274,11 @@ impl Store {
     }
 
     pub(super) fn cache_entries(&self) -> Vec<CacheEntry> {
-        self.entries(&lock(&self.0.cache))
+        self.entries(&self.0.cache.lock())
     }
 
     fn entries(&self, cache: &Cache) -> Vec<CacheEntry> {
-        let (_, layers) = lock(&self.0.catalog).referenced();
+        let (_, layers) = self.0.catalog.lock().referenced();
         let entry = |record: &CacheRecord| CacheEntry {
             shared: record.layer.as_ref().is_some_and(|id| layers.contains(id)),
             in_use: cache.held.contains(&record.key),
@@ -290,7 +290,7 @@ impl Store {
     /// Updates the sizes of the selected cache mounts.
     fn cache_measure(&self, is_selected: impl Fn(&Digest) -> bool) -> Result<()> {
         let mounts: Vec<_> = {
-            let cache = lock(&self.0.cache);
+            let cache = self.0.cache.lock();
             let mounts = cache.records.all();
             mounts
                 .filter(|record| record.kind.is_directory() && is_selected(&record.key))
@@ -305,7 +305,7 @@ impl Store {
             };
             sizes.insert(key, bytes);
         }
-        let mut cache = lock(&self.0.cache);
+        let mut cache = self.0.cache.lock();
         for (key, bytes) in sizes {
             cache.records.resize(&key, bytes);
         }

@@ -11,9 +11,10 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use orc_notation::mount::Sharing;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use orc_base::{Context, Error, Kind, Result, fs, id};
@@ -220,8 +221,7 @@ impl CacheMounts {
     }
 
     fn in_use(&self) -> MutexGuard<'_, HashMap<String, Holders>> {
-        let in_use = self.0.in_use.lock();
-        in_use.unwrap_or_else(PoisonError::into_inner)
+        self.0.in_use.lock()
     }
 }
 

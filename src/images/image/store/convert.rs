@@ -14,7 +14,7 @@ use orc_base::{Context, Error, Result, Time};
 use orc_host::system::Pressure;
 use orc_notation::digest::Digest;
 
-use crate::store::{Store, layer_mounts, lock};
+use crate::store::{Store, layer_mounts};
 
 /// The space that a conversion leaves free, in multiples of the threshold of disk pressure.
 const HEADROOM: u64 = 2;
@@ -36,7 +36,7 @@ impl Store {
                     used = self.layers_used_as_images(users);
                 }
                 // A build keeps the paths of layers until its ingest ends. The lock also excludes a sweep.
-                let ingests = lock(&self.0.ingests);
+                let ingests = self.0.ingests.lock();
                 if ingests.running == 0
                     && !used.contains(&diff_id)
                     && self.layers().path(&diff_id).is_dir()
@@ -50,7 +50,7 @@ impl Store {
                     .context(|| format!("layer {}", diff_id.short()))
                     .err(),
             );
-            lock(&self.0.layer_sizes).remove(&diff_id);
+            self.0.layer_sizes.lock().remove(&diff_id);
         }
         Error::all(errors)?;
         Ok(self.unconverted_layers()?.is_empty())
@@ -105,7 +105,7 @@ impl Store {
     }
 
     fn unpack_beside_image(&self, diff_id: &Digest, is_used: bool) -> Result<()> {
-        let is_used = is_used || lock(&self.0.ingests).running > 0;
+        let is_used = is_used || self.0.ingests.lock().running > 0;
         let ingest = self.begin_ingest();
         ingest.mark_finished();
         let images = self.image_contents();

@@ -9,9 +9,9 @@ use orc_base::Result;
 use orc_host::storage::{CacheUsage, DiskUsage, ImageUsage};
 use orc_notation::digest::Digest;
 
+use crate::store::Store;
 use crate::store::cache_records::CacheEntry;
 use crate::store::usage::Usage;
-use crate::store::{Store, lock};
 
 /// A layer or a blob.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -103,20 +103,20 @@ impl Store {
             }
             Object::Layer(id) => id,
         };
-        if let Some(bytes) = lock(&self.0.layer_sizes).get(id) {
+        if let Some(bytes) = self.0.layer_sizes.lock().get(id) {
             return Ok(*bytes);
         }
         let fs = self.0.layers.path(id);
         let bytes = Usage::measure(fs.parent().unwrap_or(&fs))?.disk_bytes;
         if bytes > 0 {
-            lock(&self.0.layer_sizes).insert(id.clone(), bytes);
+            self.0.layer_sizes.lock().insert(id.clone(), bytes);
         }
         Ok(bytes)
     }
 
     /// Drops the cached sizes of removed layers.
     fn prune_size_cache(&self) {
-        let mut sizes = lock(&self.0.layer_sizes);
+        let mut sizes = self.0.layer_sizes.lock();
         sizes.retain(|id, _| self.0.layers.contains(id));
     }
 }

@@ -7,13 +7,13 @@ use orc_base::{Result, Time, fs};
 use orc_notation::digest::Digest;
 
 use crate::store::catalog::{ImageContents, Role};
-use crate::store::{GcMode, Ingest, PARTIAL_DOWNLOAD_TTL, Store, lock};
+use crate::store::{GcMode, Ingest, PARTIAL_DOWNLOAD_TTL, Store};
 use orc_registry::oci::platform::Platform;
 
 impl Store {
     /// Returns the parts of every image.
     pub(crate) fn image_contents(&self) -> Vec<ImageContents> {
-        lock(&self.0.catalog).image_contents()
+        self.0.catalog.lock().image_contents()
     }
 
     /// Removes an image's manifests whose blobs are lost, and points their tags at `replacement`.
@@ -43,7 +43,7 @@ impl Store {
     /// Compares the store's metadata files with its in-memory state. Returns the path and problem of each
     /// that differs. With `repair`, rewrites them.
     pub(crate) fn metadata_problems(&self, repair: bool) -> Result<Vec<(String, String)>> {
-        let catalog = lock(&self.0.catalog);
+        let catalog = self.0.catalog.lock();
         let mut problems = match catalog.ids().is_empty() {
             true => Vec::new(),
             false => self.0.catalog_file.problems(&catalog),
@@ -64,7 +64,7 @@ impl Store {
         now: Time,
         remove: bool,
     ) -> Result<Vec<(Role, String)>> {
-        let ingests = lock(&self.0.ingests);
+        let ingests = self.0.ingests.lock();
         let (stale, nameless) = self.0.content.strays(now, PARTIAL_DOWNLOAD_TTL)?;
         let is_only_ingest = ingests.running <= 1;
         let downloads: Vec<_> = match is_only_ingest {

@@ -7,10 +7,10 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use orc_base::{Context, Result};
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags};
 
@@ -46,7 +46,7 @@ pub(super) struct LayerMounts(Mutex<HashMap<PathBuf, Instant>>);
 impl LayerMounts {
     /// Returns the files of the layer in the directory `layer`, and mounts it if it is an image.
     pub(super) fn get(&self, layer: &Path) -> Result<PathBuf> {
-        let mut used = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.0.lock();
         // Checked under the lock, so that `was_used_within` misses no caller that got the image.
         if !is_image(layer) {
             return Ok(layer.join("fs"));
@@ -59,7 +59,7 @@ impl LayerMounts {
     }
 
     pub(super) fn was_used_within(&self, layer: &Path, period: Duration) -> bool {
-        let used = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let used = self.0.lock();
         used.get(layer).is_some_and(|used| used.elapsed() < period)
     }
 }

@@ -5,8 +5,9 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 /// One lock a key, made when asked for and forgotten when nobody holds it.
@@ -31,7 +32,7 @@ impl<K: Hash + Eq + Clone> Flights<K> {
     }
 
     fn of(&self, key: &K) -> Arc<AsyncMutex<()>> {
-        let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.0.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(key).and_then(Weak::upgrade) {
             return lock;
@@ -57,6 +58,6 @@ mod tests {
         drop(first);
         waits.await;
         drop(flights.lock(&3).await);
-        assert_eq!(flights.0.lock().unwrap().len(), 2);
+        assert_eq!(flights.0.lock().len(), 2);
     }
 }

@@ -9,9 +9,10 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead, Read};
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
 
 use orc_base::{Error, Result};
 
@@ -86,7 +87,7 @@ pub(crate) fn follow(file: File, end: u64) -> (Tail, Follower) {
 impl Tail {
     /// Notifies the reader that `bytes` were appended.
     pub(crate) fn appended(&self, bytes: Bytes) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.end += bytes.len() as u64;
         if state.has_reader && !bytes.is_empty() {
             state.recent_bytes += bytes.len();
@@ -104,7 +105,7 @@ impl Tail {
     }
 
     fn close(&self, result: Result<()>) {
-        self.0.lock().outcome.get_or_insert(result);
+        self.0.state.lock().outcome.get_or_insert(result);
         self.0.changed.notify_one();
     }
 }
@@ -112,12 +113,6 @@ impl Tail {
 impl Drop for Tail {
     fn drop(&mut self) {
         self.close(Err(Error::unavailable("the download was aborted")));
-    }
-}
-
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -145,10 +140,9 @@ impl State {
 impl Follower {
     /// Waits for the next chunk. The chunk is empty at EOF.
     fn advance(&mut self) -> io::Result<()> {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         while self.position == state.end && state.outcome.is_none() {
-            let waited = self.shared.changed.wait(state);
-            state = waited.unwrap_or_else(PoisonError::into_inner);
+            self.shared.changed.wait(&mut state);
         }
         if let Some(Err(error)) = &state.outcome {
             return Err(io::Error::other(error.clone()));
@@ -203,7 +197,7 @@ impl Read for Follower {
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         state.has_reader = false;
         state.recent.clear();
         state.recent_bytes = 0;
@@ -271,13 +265,13 @@ mod tests {
         let (tail, follower) = follow(file, 0);
         for _ in 0..1_000 {
             tail.appended(Bytes::from(vec![7; 10_000]));
-            assert!(tail.0.lock().recent_bytes <= RECENT_BYTES);
+            assert!(tail.0.state.lock().recent_bytes <= RECENT_BYTES);
         }
-        assert!(tail.0.lock().recent_bytes > RECENT_BYTES / 2);
+        assert!(tail.0.state.lock().recent_bytes > RECENT_BYTES / 2);
         drop(follower);
-        assert!(tail.0.lock().recent.is_empty());
+        assert!(tail.0.state.lock().recent.is_empty());
         tail.appended(Bytes::from_static(b"nobody listens"));
-        assert!(tail.0.lock().recent.is_empty());
+        assert!(tail.0.state.lock().recent.is_empty());
     }
 
     #[test]

@@ -5,7 +5,6 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream;
@@ -15,6 +14,7 @@ use orc_base::{Id, Result, Time};
 use orc_host::container::origin::Origin;
 use orc_host::stream::Stream;
 use orc_host::telemetry::{LogEvent, TailUpdate, TextLine};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::logs::filter::Filter;
@@ -77,7 +77,7 @@ impl Archive {
     pub fn update(&self, node: &str, update: TailUpdate, now: Time) -> Result<()> {
         // Validate the ID, because it comes from a worker and becomes a file name.
         let id: Id = update.origin.id.parse()?;
-        let mut tails = self.lock();
+        let mut tails = self.tails.lock();
         let is_full = tails.len() >= MAX_TASKS && !tails.contains_key(&id);
         if is_full || serde_json::to_vec(&update.origin)?.len() > MAX_ORIGIN_BYTES {
             return Ok(());
@@ -113,7 +113,7 @@ impl Archive {
 
     /// Saves the tails reported by `node`, which may never come back.
     pub fn on_node_lost(&self, node: &str, now: Time) -> Result<()> {
-        let mut tails = self.lock();
+        let mut tails = self.tails.lock();
         tails.retain(|_, tail| tail.node != node || !tail.lines.is_empty());
         let mut result = Ok(());
         for (id, tail) in tails.iter_mut().filter(|(_, tail)| tail.node == node) {
@@ -131,7 +131,7 @@ impl Archive {
         reachable_nodes: &[&str],
         now: Time,
     ) -> Vec<Stream<LogEvent>> {
-        let tails = self.lock();
+        let tails = self.tails.lock();
         let matching = tails.values().filter(|tail| {
             let has_own_log = tail.is_present && reachable_nodes.contains(&tail.node.as_str());
             !has_own_log && !tail.has_expired(now) && filter.query.selector.matches(&tail.origin)
@@ -189,10 +189,6 @@ impl Archive {
 
     fn file(&self, id: &Id) -> PathBuf {
         self.directory.join(format!("{id}.json"))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Id, Tail>> {
-        self.tails.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,7 +6,7 @@ mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -20,6 +20,7 @@ use orc_host::event::{EventFilter, Subject};
 use orc_host::ingress::table::{ListenerKind, RouteTable};
 use orc_host::ingress::{ClusterRoutes, RouteReport};
 use orc_proxy::Control;
+use parking_lot::MutexGuard;
 use tokio::sync::{Mutex, Notify};
 
 use crate::activity::Activity;
@@ -63,7 +64,7 @@ pub struct HostIngress {
     pub(super) control: Control,
     /// Held while the proxy is called.
     pub(super) state: Mutex<State>,
-    summary: std::sync::Mutex<Summary>,
+    summary: parking_lot::Mutex<Summary>,
     pub(super) watchdog: Arc<Watchdog>,
     /// Has its own lock, because connecting must not delay a change of the table.
     pub(super) ports: Arc<Mutex<PortCheck>>,
@@ -76,7 +77,7 @@ pub struct HostIngress {
     /// A proxy ran before this daemon, so the run root has the cluster's table if there is one.
     had_proxy: bool,
     /// The IDs of the containers that are being stopped, and the services that are being stopped or started.
-    busy: std::sync::Mutex<BTreeSet<String>>,
+    busy: parking_lot::Mutex<BTreeSet<String>>,
     tasks: Tasks,
 }
 
@@ -169,11 +170,11 @@ impl HostIngress {
     }
 
     fn busy(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.busy.lock().unwrap_or_else(PoisonError::into_inner)
+        self.busy.lock()
     }
 
     pub(super) fn summary(&self) -> MutexGuard<'_, Summary> {
-        self.summary.lock().unwrap_or_else(PoisonError::into_inner)
+        self.summary.lock()
     }
 
     /// Brings [`Self::summary`] up to date.

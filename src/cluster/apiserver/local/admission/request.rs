@@ -1,10 +1,9 @@
 //! The admission request, and the trait that built-in plugins implement.
 
-use std::sync::{Mutex, PoisonError};
-
 use async_trait::async_trait;
 use orc_kube::user::User;
 use orc_kube::{Object, ObjectKind, Objects, Result, Status, WriteOptions};
+use parking_lot::Mutex;
 
 use crate::local::context::Cluster;
 use crate::local::strategy::Strategy;
@@ -81,14 +80,11 @@ impl<'r> Request<'r> {
     }
 
     pub(crate) fn take_warnings(&self) -> Vec<String> {
-        std::mem::take(&mut self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.warnings.lock())
     }
 
     pub(super) fn warn(&self, warning: String) {
-        self.warnings
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(warning);
+        self.warnings.lock().push(warning);
     }
 
     pub(super) fn creates(&self, kind: &ObjectKind) -> bool {

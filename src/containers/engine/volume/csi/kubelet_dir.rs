@@ -5,16 +5,15 @@
 //! The paths in requests are always those that the drivers see.
 
 use std::path::{Component, Path, PathBuf};
-use std::sync::Mutex;
 
 use orc_base::dirs::{Dirs, RUN_ROOT};
 use orc_base::{Context, Result, fs};
 use orc_host::volume::csi::{Mode, Publication};
 use orc_notation::digest::Digest;
+use parking_lot::Mutex;
 use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
 
 use crate::volume::backing::is_mounted;
-use crate::volume::driver::lock;
 
 const STANDARD: &str = "/var/lib/kubelet";
 const REGISTRY: &str = "plugins_registry";
@@ -69,7 +68,7 @@ impl KubeletDir {
         if relative(path).is_none() {
             return Ok(None);
         }
-        let _guard = lock(&self.setup);
+        let _guard = self.setup.lock();
         let root = self.create()?;
         make_shared(root).context(|| format!("make {} a shared mount", root.display()))?;
         Ok(Some(self.resolve(path)))

@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use orc_base::{Context, Error, Kind, Result, fs};
 use orc_host::volume::csi::NodePlugin;
+use parking_lot::Mutex;
 use prost::Message;
 use rustix::fs::{Mode, OFlags};
 use tokio::net::UnixStream;
 
 use crate::volume::csi::kubelet_dir::KubeletDir;
 use crate::volume::csi::proto::{self, NodeCapabilities, NodeInfo, PluginInfo, RegistrationStatus};
-use crate::volume::driver::lock;
 use crate::volume::rpc::{CHANGE_TIMEOUT, QUERY_TIMEOUT, block_on};
 
 pub(super) struct Plugin {
@@ -50,7 +50,8 @@ pub(super) struct Registry {
 impl Registry {
     pub(super) fn get(&self, directory: &KubeletDir, driver: &str) -> Result<Arc<Plugin>> {
         let find = || {
-            lock(&self.plugins)
+            self.plugins
+                .lock()
                 .values()
                 .rfind(|plugin| plugin.info.driver == driver)
                 .cloned()
@@ -62,7 +63,7 @@ impl Registry {
     }
 
     pub(super) fn scan(&self, directory: &KubeletDir) -> Result<Option<Vec<NodePlugin>>> {
-        let (mut failed, registry) = (lock(&self.failed), directory.registry());
+        let (mut failed, registry) = (self.failed.lock(), directory.registry());
         if !registry.exists() {
             return Ok(None);
         }
@@ -74,11 +75,13 @@ impl Registry {
                 .then_some((metadata.modified().ok()?, path))
         }));
         failed.retain(|socket| sockets.contains(socket));
-        lock(&self.plugins).retain(|socket, _| sockets.contains(socket));
-        sockets.retain(|socket| !lock(&self.plugins).contains_key(socket));
+        self.plugins
+            .lock()
+            .retain(|socket, _| sockets.contains(socket));
+        sockets.retain(|socket| !self.plugins.lock().contains_key(socket));
         for socket in sockets {
             match register(directory, &socket.1) {
-                Ok(plugin) => drop(lock(&self.plugins).insert(socket, Arc::new(plugin))),
+                Ok(plugin) => drop(self.plugins.lock().insert(socket, Arc::new(plugin))),
                 Err(_) if failed.contains(&socket) => {}
                 Err(error) => {
                     tracing::warn!(%error, "cannot register the plugin {}, will retry", socket.1.display());
@@ -86,7 +89,7 @@ impl Registry {
                 }
             }
         }
-        let plugins = lock(&self.plugins);
+        let plugins = self.plugins.lock();
         let by_name = BTreeMap::from_iter(
             plugins
                 .values()

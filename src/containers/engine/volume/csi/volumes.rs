@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Id, Kind, Result, fs};
@@ -13,6 +13,7 @@ use orc_host::volume::Volume;
 use orc_host::volume::csi::{
     Capability, Mode, NodePlugin, Properties, Publication, PublishRequest, unique_name,
 };
+use parking_lot::Mutex;
 
 use crate::state::records::{FORMAT, VolumeRecord};
 use crate::state::store::Store;
@@ -20,7 +21,7 @@ use crate::volume::backing::{is_mounted, unmount_or_detach};
 use crate::volume::csi::kubelet_dir::{KubeletDir, staging_path, target_path};
 use crate::volume::csi::registry::{Plugin, Registry};
 use crate::volume::csi::{fs_group, proto};
-use crate::volume::driver::{CheckUnused, Records, VolumeDriver, lock};
+use crate::volume::driver::{CheckUnused, Records, VolumeDriver};
 use crate::volume::name_locks::{NameGuard, NameLocks};
 
 pub(crate) struct CsiVolumes {
@@ -177,7 +178,7 @@ impl CsiVolumes {
     }
 
     fn is_active(&self, name: &str) -> bool {
-        lock(&self.active).iter().any(|(_, volume)| volume == name)
+        self.active.lock().iter().any(|(_, volume)| volume == name)
     }
 
     /// The staging path, unless another pod may be using it.
@@ -222,13 +223,13 @@ impl CsiVolumes {
     }
 
     fn create_directory(&self, path: &Path) -> Result<()> {
-        let _guard = lock(&self.directories);
+        let _guard = self.directories.lock();
         fs::create_dir_all(path, 0o750)
     }
 
     /// Removes `path` and its parents if they are empty, except those that drivers mount.
     fn prune_directories(&self, path: &Path) {
-        let _guard = lock(&self.directories);
+        let _guard = self.directories.lock();
         for directory in path
             .ancestors()
             .take_while(|path| !self.directory.is_permanent(path))
@@ -278,11 +279,11 @@ impl VolumeDriver for CsiVolumes {
     }
 
     fn adopt_mount(&self, name: &str, owner: &Id) {
-        lock(&self.active).insert((owner.clone(), name.to_owned()));
+        self.active.lock().insert((owner.clone(), name.to_owned()));
     }
 
     fn release(&self, owner: &Id) -> Result<()> {
-        lock(&self.active).retain(|(id, _)| id != owner);
+        self.active.lock().retain(|(id, _)| id != owner);
         Ok(())
     }
 

@@ -6,15 +6,16 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use orc_base::{Context, Error, Id, Kind, Result, Time};
 use orc_host::volume::Volume;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::state::records::{FORMAT, VolumeRecord};
-use crate::volume::driver::{CheckUnused, Records, VolumeDriver, lock};
+use crate::volume::driver::{CheckUnused, Records, VolumeDriver};
 use crate::volume::name_locks::NameLocks;
 use crate::volume::plugin::client::{Client, json_field, json_str};
 use crate::volume::plugin::discovery;
@@ -62,7 +63,7 @@ impl PluginVolumes {
 
     /// The volume drivers that have been activated.
     pub(crate) fn drivers(&self) -> Vec<String> {
-        let mut activations = lock(&self.activations).clone();
+        let mut activations = self.activations.lock().clone();
         activations.retain(|_, activation| activation.is_volume_driver);
         activations.into_keys().collect()
     }
@@ -139,7 +140,7 @@ impl PluginVolumes {
 
     fn try_mount(&self, name: &str, owner: &Id) -> Result<PathBuf> {
         let key = (owner.clone(), name.to_owned());
-        if let Some(path) = lock(&self.active).get(&key) {
+        if let Some(path) = self.active.lock().get(&key) {
             return Ok(path.clone());
         }
         self.release_stale(name)?;
@@ -158,7 +159,7 @@ impl PluginVolumes {
         let mountpoint = json_str(&mounted?, "Mountpoint").to_owned();
         let path = PathBuf::from(&mountpoint);
         // From here on, releasing `owner` unmounts the volume.
-        lock(&self.active).insert(key, path.clone());
+        self.active.lock().insert(key, path.clone());
         if !path.is_absolute() {
             return Err(Error::internal(format!(
                 "plugin {} returned the mount point {mountpoint:?}, which is not an absolute path",
@@ -174,7 +175,7 @@ impl PluginVolumes {
 
     /// Marks the mounts of `owner` as stale, and returns their volumes for [`Self::unmount_stale`].
     pub(crate) fn deactivate(&self, owner: &Id) -> Vec<String> {
-        let mut active = lock(&self.active);
+        let mut active = self.active.lock();
         let released = active.extract_if(.., |(id, _), _| id == owner);
         released.map(|((_, name), _)| name).collect()
     }
@@ -203,7 +204,11 @@ impl PluginVolumes {
             return Ok(());
         };
         for id in record.mounts.clone() {
-            if lock(&self.active).contains_key(&(id.clone(), name.to_owned())) {
+            if self
+                .active
+                .lock()
+                .contains_key(&(id.clone(), name.to_owned()))
+            {
                 continue;
             }
             let client = self.plugin_for_volume(&record.volume)?.client;
@@ -290,12 +295,12 @@ impl PluginVolumes {
             .metadata()
             .and_then(|socket| socket.modified())
             .ok();
-        let known = lock(&self.activations).get(name).copied();
+        let known = self.activations.lock().get(name).copied();
         let activation = match known.filter(|known| known.socket_mtime == socket_mtime) {
             Some(activation) => activation,
             None => activate(&client, socket_mtime)?,
         };
-        lock(&self.activations).insert(name.to_owned(), activation);
+        self.activations.lock().insert(name.to_owned(), activation);
         if !activation.is_volume_driver {
             return Err(Error::invalid(format!(
                 "plugin {name} is not a volume driver"
@@ -337,14 +342,16 @@ impl VolumeDriver for PluginVolumes {
 
     fn adopt_mount(&self, name: &str, owner: &Id) {
         if let Some(volume) = self.records.get(name) {
-            lock(&self.active).insert((owner.clone(), volume.name), volume.mountpoint.into());
+            self.active
+                .lock()
+                .insert((owner.clone(), volume.name), volume.mountpoint.into());
         }
     }
 
     fn remove(&self, name: &str, check_unused: CheckUnused<'_>) -> Result<Option<Volume>> {
         let _guard = self.names.lock(name);
         check_unused()?;
-        if lock(&self.active).keys().any(|(_, volume)| volume == name) {
+        if self.active.lock().keys().any(|(_, volume)| volume == name) {
             return Err(Error::conflict(format!("remove {name}: volume is in use")));
         }
         self.release_stale(name)?;

@@ -2,7 +2,8 @@
 //! would otherwise stay bound for a moment.
 
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Debug)]
 pub(super) struct Closable<T>(Mutex<Option<T>>);
@@ -14,7 +15,7 @@ impl<T> Closable<T> {
 
     /// Holds `None` once the socket is closed.
     pub(super) fn lock(&self) -> MutexGuard<'_, Option<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -7,11 +7,12 @@
 use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::net::{SendFlags, SocketType};
 use tokio::io::ReadBuf;
@@ -109,7 +110,7 @@ impl Relay {
     }
 
     fn relay_reply(&self, socket: &UdpSocket, client: SocketAddr, last_activity: &LastActivity) {
-        let mut buffer = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffer = self.scratch.lock();
         match socket.try_recv(&mut buffer) {
             Ok(length) => {
                 last_activity.touch();
@@ -135,16 +136,12 @@ impl LastActivity {
         Self(Mutex::new(Instant::now()))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Instant> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn time(&self) -> Instant {
-        *self.lock()
+        *self.0.lock()
     }
 
     fn touch(&self) {
-        *self.lock() = Instant::now();
+        *self.0.lock() = Instant::now();
     }
 }
 

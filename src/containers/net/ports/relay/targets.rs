@@ -1,7 +1,8 @@
 //! The container addresses that relays forward to, shared between their tasks.
 
 use std::net::IpAddr;
-use std::sync::{PoisonError, RwLock};
+
+use parking_lot::RwLock;
 
 /// In the order in which they are tried.
 #[derive(Debug, Default)]
@@ -9,13 +10,10 @@ pub(super) struct Targets(RwLock<Vec<IpAddr>>);
 
 impl Targets {
     pub(super) fn list(&self) -> Vec<IpAddr> {
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.read().clone()
     }
 
     pub(super) fn set(&self, targets: Vec<IpAddr>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = targets;
+        *self.0.write() = targets;
     }
 }

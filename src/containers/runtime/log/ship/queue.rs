@@ -4,8 +4,9 @@
 //! container. Otherwise new records are dropped.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::log::format::Record;
 
@@ -49,7 +50,7 @@ impl Queue {
             return;
         }
         record.bytes.shrink_to_fit();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while state.bytes >= self.max_bytes {
             if !self.blocking || state.unreachable {
                 return;
@@ -57,9 +58,9 @@ impl Queue {
             if has_exited() {
                 break;
             }
-            state = self.wait(state, EXIT_POLL_INTERVAL, |state| {
-                state.bytes >= self.max_bytes && !state.unreachable
-            });
+            let is_full = |state: &mut State| state.bytes >= self.max_bytes && !state.unreachable;
+            self.changed
+                .wait_while_for(&mut state, is_full, EXIT_POLL_INTERVAL);
         }
         state.bytes += size(&record);
         state.records.push_back(record);
@@ -69,8 +70,8 @@ impl Queue {
     /// Waits for the next record; `None` once the queue is closed and empty.
     pub(super) fn pop(&self) -> Option<Record> {
         let is_idle = |state: &mut State| state.records.is_empty() && !state.closed;
-        let state = self.changed.wait_while(self.lock(), is_idle);
-        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, is_idle);
         let record = state.records.pop_front()?;
         state.bytes -= size(&record);
         self.changed.notify_all();
@@ -78,48 +79,36 @@ impl Queue {
     }
 
     pub(super) fn set_unreachable(&self, unreachable: bool) {
-        if std::mem::replace(&mut self.lock().unreachable, unreachable) != unreachable {
+        if std::mem::replace(&mut self.state.lock().unreachable, unreachable) != unreachable {
             self.changed.notify_all();
         }
     }
 
     pub(super) fn set_finished(&self) {
-        self.lock().finished = true;
+        self.state.lock().finished = true;
         self.changed.notify_all();
     }
 
     /// Waits until the sender has finished or is stuck. Calls `on_unreachable` if the collector is down.
     pub(super) fn close(&self, on_unreachable: impl Fn()) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.closed = true;
         self.changed.notify_all();
         while !state.finished {
             let left = state.records.len();
             let is_stuck = |state: &State| !state.finished && state.records.len() == left;
-            state = self.wait(state, DRAIN_TIMEOUT, |state| {
+            let keeps_waiting = |state: &mut State| {
                 if state.unreachable {
                     on_unreachable();
                 }
                 is_stuck(state)
-            });
+            };
+            self.changed
+                .wait_while_for(&mut state, keeps_waiting, DRAIN_TIMEOUT);
             if is_stuck(&state) {
                 return;
             }
         }
-    }
-
-    fn wait<'a>(
-        &self,
-        state: MutexGuard<'a, State>,
-        timeout: Duration,
-        condition: impl FnMut(&mut State) -> bool,
-    ) -> MutexGuard<'a, State> {
-        let waited = self.changed.wait_timeout_while(state, timeout, condition);
-        waited.unwrap_or_else(PoisonError::into_inner).0
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

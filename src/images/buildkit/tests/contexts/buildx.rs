@@ -46,7 +46,7 @@ fn serve(call: Call, wire: Arc<Wire>) -> Messages {
             let name = String::from_utf8(stats[request.id as usize].path.clone()).unwrap();
             let path = wire.root.join(&name);
             if !is_ignore_file {
-                wire.sent.lock().unwrap().insert(name);
+                wire.sent.lock().insert(name);
             }
             let is_readable = path.metadata().is_ok_and(|found| found.uid() == USER);
             let contents = std::fs::read(path).ok().filter(|_| is_readable);

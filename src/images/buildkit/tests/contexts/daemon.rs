@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -20,6 +20,7 @@ use orc_host::image::build_session::BuildSession;
 use orc_host::stream::{Bytes, Stream};
 use orc_image::images::Images;
 use orc_notation::digest::Digest;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::runtime::{self, Handle};
 
@@ -44,7 +45,7 @@ pub(super) struct Wire {
 impl Wire {
     /// Applies the disturbance, once. Returns after how many packets or blocks to cut the connection.
     pub(super) fn disturb(&self) -> Option<usize> {
-        let disturbance = self.disturbance.lock().unwrap().take()?;
+        let disturbance = self.disturbance.lock().take()?;
         disturbance.apply(&self.root);
         match disturbance {
             Disturbance::Cut(count) => Some(count),
@@ -122,7 +123,7 @@ impl Daemon {
         drop(runtime);
         // It is undone afterwards, also if the build has sent nothing.
         wire.disturb();
-        (image, std::mem::take(&mut wire.sent.lock().unwrap()))
+        (image, std::mem::take(&mut wire.sent.lock()))
     }
 
     fn build_from_orc(
@@ -234,7 +235,7 @@ impl Storage for Connection {
         mut tar: Stream<Bytes>,
     ) -> Result<()> {
         let is_ignore_file = {
-            let mut transfers = self.transfers.lock().unwrap();
+            let mut transfers = self.transfers.lock();
             *transfers += 1;
             *transfers == 1
         };
@@ -259,7 +260,6 @@ impl Storage for Connection {
             self.wire
                 .sent
                 .lock()
-                .unwrap()
                 .insert(name.trim_end_matches('/').into());
         }
         if let Some(blocks) = cut {

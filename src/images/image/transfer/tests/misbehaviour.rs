@@ -6,11 +6,12 @@
 //!
 //! Cases that need TLS, several hosts or more specific assertions are in the sibling modules.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::Kind;
 use orc_notation::digest::Digest;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -449,7 +450,7 @@ async fn run_push_case(test_case: &PushCase) -> Option<String> {
             format!("{} requests", server.requests().len()),
         ),
         (
-            !received.lock().unwrap().manifests.is_empty(),
+            !received.lock().manifests.is_empty(),
             "the tag was set".into(),
         ),
         (host.files() != before, "the store has changed".into()),
@@ -462,7 +463,7 @@ async fn run_push_case(test_case: &PushCase) -> Option<String> {
     let server = Server::start(move |request, _| accept_push(&state, request)).await;
     let to = format!("{}/test/app:new", server.host());
     match host.push(&image, &to, &[], None).await {
-        Ok(_) if good.lock().unwrap().blobs.len() == 3 => None,
+        Ok(_) if good.lock().blobs.len() == 3 => None,
         Ok(_) => Some("then a good registry did not get all".into()),
         Err(error) => Some(format!("then a good registry failed: {error}")),
     }

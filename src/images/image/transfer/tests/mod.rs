@@ -22,7 +22,7 @@ mod transient_failures;
 mod verification;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::fs::Durability;
@@ -30,6 +30,7 @@ use orc_base::{Error, Result};
 use orc_host::image::{Credentials, Progress};
 use orc_notation::digest::Digest;
 use orc_notation::reference::Reference;
+use parking_lot::Mutex;
 
 use crate::image::Image;
 use crate::store::Store;
@@ -256,20 +257,20 @@ struct Recorder(Mutex<Vec<Progress>>);
 
 impl ProgressSink for Recorder {
     fn report(&self, event: Progress) {
-        self.0.lock().unwrap().push(event);
+        self.0.lock().push(event);
     }
 }
 
 impl Recorder {
     /// The status messages that are not about a single layer.
     fn messages(&self) -> Vec<String> {
-        let events = self.0.lock().unwrap();
+        let events = self.0.lock();
         let messages = events.iter().filter(|event| event.layer.is_none());
         messages.map(|event| event.status.clone()).collect()
     }
 
     fn phases(&self, layer: &Digest) -> Vec<String> {
-        let events = self.0.lock().unwrap();
+        let events = self.0.lock();
         events
             .iter()
             .filter(|event| event.layer.as_deref() == Some(layer.short()))

@@ -1,10 +1,11 @@
 //! Protocol quirks of hosted registries, gateways and pull-through caches.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use orc_base::Kind;
+use parking_lot::Mutex;
 
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::logins::{BASIC, basic_credentials, token_registry, token_reply};
@@ -30,7 +31,7 @@ async fn push(intercept: impl Fn(&Request) -> Option<Reply> + Send + Sync + 'sta
     host.push(&image, &image_name(&server, ":new"), &[], None)
         .await
         .unwrap();
-    assert_eq!(received.lock().unwrap().blobs.len(), fixture.blobs.len());
+    assert_eq!(received.lock().blobs.len(), fixture.blobs.len());
     server
 }
 
@@ -116,7 +117,7 @@ async fn an_unchanged_tag_costs_only_a_head_request() {
     first.put_index(&[first.index_entry(&first.manifest, &platform)]);
     let current = Arc::new(Mutex::new(first));
     let served = Arc::clone(&current);
-    let server = Server::start(move |request, _| served.lock().unwrap().respond(request)).await;
+    let server = Server::start(move |request, _| served.lock().respond(request)).await;
     let host = TestHost::new();
     let old = host.pull(&server).await.unwrap();
     let gets = server.count("GET", "/");
@@ -129,7 +130,7 @@ async fn an_unchanged_tag_costs_only_a_head_request() {
     host.pull_for(&server, "linux/s390x").await.unwrap_err();
 
     let second = Fixture::new(1);
-    *current.lock().unwrap() = second.clone();
+    *current.lock() = second.clone();
     assert_eq!(host.pull(&server).await.unwrap().id, second.config);
 }
 

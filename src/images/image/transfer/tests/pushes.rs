@@ -2,13 +2,14 @@
 //! errors.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use orc_base::{Kind, Result};
 use orc_host::image::Credentials;
 use orc_notation::digest::Digest;
 use orc_notation::reference::Reference;
+use parking_lot::Mutex;
 
 use crate::image::Image;
 use crate::transfer::push::Pushed;
@@ -28,7 +29,7 @@ pub(super) struct Received {
 
 /// Handles a request as a conforming registry that accepts every push.
 pub(super) fn accept_push(received: &Mutex<Received>, request: &Request) -> Reply {
-    let mut received = received.lock().unwrap();
+    let mut received = received.lock();
     let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
     let digest = query
         .split('&')
@@ -104,7 +105,7 @@ async fn uploads_all_blobs_then_the_manifest() {
     let (result, server, received, fixture) = push_with_fault(|_, _| None).await;
     let pushed = result.unwrap();
     assert_eq!(pushed.digest, fixture.manifest);
-    let received = received.lock().unwrap();
+    let received = received.lock();
     assert_eq!(pushed.size_bytes, received.manifests["new"].len() as u64);
     for (digest, bytes) in &fixture.blobs {
         assert_eq!(&received.blobs[digest.as_str()], bytes);
@@ -182,7 +183,7 @@ async fn failed_mount_falls_back_to_upload() {
         let name = format!("{}/test/app:new", server.host());
         let result = host.push(&image, &name, &[mount_source], None).await;
         assert!(result.is_ok(), "{status}: {result:?}");
-        assert_eq!(received.lock().unwrap().blobs.len(), 2);
+        assert_eq!(received.lock().blobs.len(), 2);
     }
 }
 
@@ -196,7 +197,7 @@ async fn retries_transient_errors() {
     })
     .await;
     result.unwrap();
-    assert_eq!(received.lock().unwrap().blobs.len(), fixture.blobs.len());
+    assert_eq!(received.lock().blobs.len(), fixture.blobs.len());
 }
 
 #[tokio::test]
@@ -226,7 +227,7 @@ async fn upload_errors_are_reported_and_manifest_is_not_pushed() {
         })
         .await;
         assert_error(&result.unwrap_err(), kind, text);
-        assert!(received.lock().unwrap().manifests.is_empty());
+        assert!(received.lock().manifests.is_empty());
         assert_eq!(server.count("PUT", "/manifests/"), 0, "{method} {status}");
     }
 }
@@ -351,7 +352,7 @@ async fn falls_back_to_chunks_on_413() {
     let size = fixture.blobs[&fixture.layers[0]].len();
     let (first, second) = ("0-16777215".to_owned(), format!("16777216-{}", size - 1));
     assert_eq!(ranges, [first, second]);
-    assert_eq!(received.lock().unwrap().blobs.len(), 2);
+    assert_eq!(received.lock().blobs.len(), 2);
 }
 
 /// Pushes a layer in 64 KiB chunks and also returns the `PATCH` requests. `fault` may override any response.
@@ -403,7 +404,7 @@ async fn interrupted_upload_resumes_at_registry_offset() {
     })
     .await;
     result.unwrap();
-    assert_eq!(received.lock().unwrap().blobs.len(), 2);
+    assert_eq!(received.lock().blobs.len(), 2);
     assert_eq!(chunk_offsets(&patches)[..4], [0, 65_536, 131_072, 131_072]);
 }
 
@@ -439,7 +440,7 @@ async fn chunk_with_lost_response_is_not_resent() {
         .collect();
     assert_eq!(chunk_offsets(&patches)[..3], [0, 65_536, 131_072]);
     assert_eq!(
-        received.lock().unwrap().blobs[fixture.layers[0].as_str()],
+        received.lock().blobs[fixture.layers[0].as_str()],
         fixture.blobs[&fixture.layers[0]]
     );
 }
@@ -454,7 +455,7 @@ async fn lost_upload_session_restarts_from_zero() {
         })
         .await;
     result.unwrap();
-    assert_eq!(received.lock().unwrap().blobs.len(), 2);
+    assert_eq!(received.lock().blobs.len(), 2);
     assert_eq!(
         chunk_offsets(&patches)[..5],
         [0, 65_536, 131_072, 0, 65_536]
@@ -469,7 +470,7 @@ async fn upload_without_progress_fails() {
     .await;
     assert_error(&result.unwrap_err(), Kind::Unavailable, "server error (500");
     assert!(patches.len() <= 3, "{}", patches.len());
-    assert!(received.lock().unwrap().manifests.is_empty());
+    assert!(received.lock().manifests.is_empty());
 }
 
 #[tokio::test]

@@ -6,10 +6,11 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -195,7 +196,7 @@ impl Server {
 
     /// All requests so far, except the `/v2/` version check.
     pub(super) fn requests(&self) -> Vec<Request> {
-        let log = self.log.lock().unwrap();
+        let log = self.log.lock();
         log.iter()
             .filter(|request| request.path != "/v2/")
             .cloned()
@@ -217,7 +218,7 @@ impl Server {
 
     /// The `Authorization` headers of all requests, including the `/v2/` version check.
     pub(super) fn authorizations(&self) -> Vec<String> {
-        let log = self.log.lock().unwrap();
+        let log = self.log.lock();
         log.iter()
             .filter_map(|request| request.header("authorization"))
             .map(str::to_owned)
@@ -234,10 +235,10 @@ struct State {
 
 impl State {
     fn handle(&self, request: &Request) -> Reply {
-        self.log.lock().unwrap().push(request.clone());
+        self.log.lock().push(request.clone());
         let key = format!("{} {}", request.method, request.path);
         let nth = {
-            let mut counts = self.counts.lock().unwrap();
+            let mut counts = self.counts.lock();
             let count = counts.entry(key).or_default();
             *count += 1;
             *count - 1

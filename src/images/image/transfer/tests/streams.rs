@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::Kind;
 use orc_notation::digest::Digest;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::transfer::pull::PullOptions;
@@ -116,7 +117,7 @@ async fn unpacking_continues_across_reconnects() {
     let recorded = Arc::clone(&seen);
     let server = faulty_registry_at(&fixture, path, move |request, nth, reply| {
         if nth > 0 {
-            recorded.lock().unwrap().extend(staging_dirs(&layers));
+            recorded.lock().extend(staging_dirs(&layers));
         }
         let full_reply = || Reply::new(200, blob.clone());
         let offset = request.range_start().unwrap_or(0) as u64;
@@ -137,7 +138,7 @@ async fn unpacking_continues_across_reconnects() {
     .await;
     host.pull(&server).await.unwrap();
     assert_unpacked(&host, &fixture);
-    assert_eq!(seen.lock().unwrap().len(), 1, "{seen:?}");
+    assert_eq!(seen.lock().len(), 1, "{seen:?}");
     let last = server.requests().last().cloned().unwrap();
     assert_eq!(
         last.range_start(),

@@ -55,7 +55,7 @@ async fn pulls_a_valid_image() {
             bytes: Some((total, total)),
             ..Progress::message("Downloading")
         };
-        assert!(recorder.0.lock().unwrap().contains(&complete), "{phases:?}");
+        assert!(recorder.0.lock().contains(&complete), "{phases:?}");
         assert_eq!(server.count("GET", layer.hex()), 1);
     }
     let before = server.requests().len();

@@ -8,9 +8,9 @@
 //! all of them.
 
 use std::path::PathBuf;
-use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::RwLock;
 use rustix::time::{ClockId, clock_gettime};
 
 use orc_base::Result;
@@ -127,7 +127,7 @@ fn is_one_line(text: &str) -> bool {
 
 /// Runs every case that the reader supports and returns their number.
 fn run_cases(harness: &Harness, reader: &Reader, cases: &[Case]) -> usize {
-    let _shared = CPU_TIME_LOCK.read().unwrap_or_else(PoisonError::into_inner);
+    let _shared = CPU_TIME_LOCK.read();
     let mut failures = Vec::new();
     let mut count = 0;
     for case in cases
@@ -264,9 +264,7 @@ fn every_link_with_every_target() {
 fn archive_bombs_are_bounded() {
     let harness = Harness::new();
     let cases = cases::bombs();
-    let _exclusive = CPU_TIME_LOCK
-        .write()
-        .unwrap_or_else(PoisonError::into_inner);
+    let _exclusive = CPU_TIME_LOCK.write();
     for case in cases {
         for reader in READERS.iter().filter(|reader| !reader.rejects_all) {
             assert_eq!(check_bomb(&harness, reader, &case), None);
