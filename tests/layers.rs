@@ -114,6 +114,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "scheduler",
             "swarm",
             "swarm-api",
+            "tls",
         ],
     ),
     (
@@ -252,6 +253,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "reconcile",
             "swarm",
             "terminal",
+            "tls",
         ],
     ),
     (

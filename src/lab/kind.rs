@@ -3,13 +3,17 @@
 //! Every unsupported field is rejected by name, with a reason where there is one, so that a lab never
 //! silently differs from its file.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::num::NonZeroU16;
 use std::path::Path;
 
-use orc_base::{Context, Error, Result, fs};
+use orc_base::{Context, Error, Name, Result, fs};
 use orc_compose::yaml::documents;
 use orc_net::model::{PortRange, PortSpec, Protocol};
-use serde_json::{Map, Value};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::Value;
 
 use crate::record::Role;
 use crate::topology::{NodeConfig, Topology};
@@ -62,13 +66,6 @@ pub struct FieldError {
 
 type ParseResult<T> = std::result::Result<T, FieldError>;
 
-fn field_error<T>(field: impl Into<String>, message: impl Into<String>) -> ParseResult<T> {
-    Err(FieldError {
-        field: field.into(),
-        message: message.into(),
-    })
-}
-
 /// Reads a config file, or standard input for `-`.
 pub fn load(path: &Path) -> Result<Topology> {
     let path = match path == Path::new("-") {
@@ -91,199 +88,135 @@ pub fn load(path: &Path) -> Result<Topology> {
         .context(|| "read the cluster config")
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Cluster {
+    #[serde(rename = "kind")]
+    _kind: IgnoredAny,
+    #[serde(rename = "apiVersion")]
+    _version: IgnoredAny,
+    name: Option<Name>,
+    nodes: Option<Vec<Node>>,
+    networking: Option<Networking>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Networking {
+    pod_subnet: Option<String>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Node {
+    role: Option<NodeRole>,
+    labels: Option<BTreeMap<String, String>>,
+    extra_port_mappings: Option<Vec<PortMapping>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum NodeRole {
+    ControlPlane,
+    Worker,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct PortMapping {
+    container_port: NonZeroU16,
+    host_port: Option<HostPort>,
+    listen_address: Option<Ipv4Addr>,
+    protocol: Option<PortProtocol>,
+}
+
+/// In kind, 0 and -1 mean any free port.
+#[derive(Deserialize)]
+#[serde(try_from = "i64")]
+struct HostPort(Option<PortRange>);
+
+impl TryFrom<i64> for HostPort {
+    type Error = &'static str;
+
+    fn try_from(port: i64) -> Result<Self, Self::Error> {
+        let port = u16::try_from(if port == -1 { 0 } else { port });
+        let port = port.map_err(|_| "expected a port from 1 to 65535")?;
+        Ok(Self(
+            Some(port)
+                .filter(|port| *port != 0)
+                .and_then(|port| PortRange::single(port).ok()),
+        ))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum PortProtocol {
+    #[serde(alias = "tcp")]
+    Tcp,
+    #[serde(alias = "udp")]
+    Udp,
+}
+
 /// Converts a configuration document into a topology.
 pub fn parse(document: &Value) -> ParseResult<Topology> {
-    let root = expect_object(document, "")?;
     for (field, expected) in [("kind", KIND), ("apiVersion", VERSION)] {
-        match root.get(field).and_then(Value::as_str) {
-            Some(text) if text == expected => {}
-            _ => return field_error(field, format!("expected `{expected}`")),
+        if document[field] != expected {
+            return Err(FieldError {
+                field: field.into(),
+                message: format!("expected `{expected}`"),
+            });
         }
     }
-    reject_unknown_fields(
-        root,
-        "",
-        &["kind", "apiVersion", "name", "nodes", "networking"],
-    )?;
-    let name = match root.get("name") {
-        None | Some(Value::Null) => None,
-        Some(name) => Some(parse_string(name, "name")?),
-    };
-    let nodes = list_items(root, "nodes", "")?;
-    let nodes: ParseResult<Vec<NodeConfig>> = nodes
-        .into_iter()
-        .map(|(path, node)| node_config(node, &path))
-        .collect();
-    let nodes = match nodes? {
-        // Default to a single control-plane node, as kind does.
-        empty if empty.is_empty() => vec![NodeConfig::new(Role::Manager)],
-        nodes => nodes,
-    };
-    let mut pod_subnet = None;
-    if let Some(networking) = root.get("networking").filter(|value| !value.is_null()) {
-        let networking = expect_object(networking, "networking")?;
-        reject_unknown_fields(networking, "networking", &["podSubnet"])?;
-        if let Some(subnet) = networking.get("podSubnet") {
-            pod_subnet = Some(expect_string(subnet, "networking.podSubnet")?.to_owned());
-        }
-    }
+    let cluster: Cluster =
+        serde_path_to_error::deserialize(document).map_err(|error| explain(&error))?;
+    // Default to a single control-plane node, as kind does.
+    let nodes = cluster.nodes.filter(|nodes| !nodes.is_empty());
+    let nodes = nodes.unwrap_or_else(|| vec![Node::default()]);
     Ok(Topology {
-        name,
-        nodes,
-        pod_subnet,
+        name: cluster.name,
+        nodes: nodes.into_iter().map(node_config).collect(),
+        pod_subnet: cluster
+            .networking
+            .and_then(|networking| networking.pod_subnet),
     })
 }
 
-fn node_config(node: &Value, path: &str) -> ParseResult<NodeConfig> {
-    let node = expect_object(node, path)?;
-    reject_unknown_fields(node, path, &["role", "labels", "extraPortMappings"])?;
-    let role = match node.get("role") {
-        None | Some(Value::Null) => Role::Manager,
-        Some(role) => match expect_string(role, &child_path(path, "role"))? {
-            "control-plane" => Role::Manager,
-            "worker" => Role::Worker,
-            other => {
-                return field_error(
-                    child_path(path, "role"),
-                    format!("invalid role `{other}`: use `control-plane` or `worker`"),
-                );
-            }
-        },
-    };
-    let mut config = NodeConfig::new(role);
-    if let Some(labels) = node.get("labels").filter(|labels| !labels.is_null()) {
-        let field_path = child_path(path, "labels");
-        for (key, value) in expect_object(labels, &field_path)? {
-            let value = expect_string(value, &child_path(&field_path, key))?;
-            config.labels.insert(key.clone(), value.to_owned());
-        }
-    }
-    for (path, mapping) in list_items(node, "extraPortMappings", path)? {
-        config.ports.push(port_mapping(mapping, &path)?);
-    }
-    Ok(config)
-}
-
-fn port_mapping(mapping: &Value, path: &str) -> ParseResult<PortSpec> {
-    let mapping = expect_object(mapping, path)?;
-    let fields = ["containerPort", "hostPort", "listenAddress", "protocol"];
-    reject_unknown_fields(mapping, path, &fields)?;
-    let inner = port_number(mapping, "containerPort", path)?;
-    let Some(container_port) = inner.filter(|port| *port != 0) else {
-        return field_error(
-            child_path(path, "containerPort"),
-            "expected a port from 1 to 65535",
-        );
-    };
-    let host_port = port_number(mapping, "hostPort", path)?.filter(|port| *port != 0);
-    let protocol = match mapping.get("protocol").filter(|value| !value.is_null()) {
-        None => Protocol::Tcp,
-        Some(value) => match expect_string(value, &child_path(path, "protocol"))?
-            .to_ascii_uppercase()
-            .as_str()
-        {
-            "TCP" => Protocol::Tcp,
-            "UDP" => Protocol::Udp,
-            other => {
-                return field_error(
-                    child_path(path, "protocol"),
-                    format!("unsupported protocol `{other}`: use TCP or UDP"),
-                );
-            }
-        },
-    };
-    let listen = match mapping
-        .get("listenAddress")
-        .filter(|value| !value.is_null())
+fn explain(error: &serde_path_to_error::Error<serde_json::Error>) -> FieldError {
+    let field = error.path().to_string();
+    let last = field.rsplit('.').next();
+    let message = match UNSUPPORTED_FIELDS
+        .iter()
+        .find(|(name, _)| Some(*name) == last)
     {
-        None => None,
-        Some(value) => {
-            match expect_string(value, &child_path(path, "listenAddress"))?.parse::<Ipv4Addr>() {
-                Ok(address) if address.is_unspecified() => None,
-                Ok(address) => Some(address.into()),
-                Err(_) => {
-                    return field_error(
-                        child_path(path, "listenAddress"),
-                        "expected an IPv4 address",
-                    );
-                }
-            }
-        }
+        Some((_, reason)) => format!("unsupported field: {reason}; remove the field"),
+        None => error.inner().to_string(),
     };
-    Ok(PortSpec {
-        host_ip: listen,
-        host_port: host_port.and_then(|port| PortRange::single(port).ok()),
-        container_port,
-        protocol,
-    })
+    FieldError { field, message }
 }
 
-/// Parses a port number. In kind, `-1` means any free port.
-fn port_number(map: &Map<String, Value>, key: &str, path: &str) -> ParseResult<Option<u16>> {
-    match map.get(key) {
-        None | Some(Value::Null) => Ok(None),
-        Some(value) if value.as_i64() == Some(-1) => Ok(None),
-        Some(value) => match value.as_u64().and_then(|port| u16::try_from(port).ok()) {
-            Some(port) => Ok(Some(port)),
-            None => field_error(child_path(path, key), "expected a port from 1 to 65535"),
-        },
-    }
-}
-
-fn reject_unknown_fields(map: &Map<String, Value>, path: &str, known: &[&str]) -> ParseResult<()> {
-    let Some(other) = map.keys().find(|key| !known.contains(&key.as_str())) else {
-        return Ok(());
-    };
-    let reason = UNSUPPORTED_FIELDS.iter().find(|(name, _)| name == other);
-    field_error(
-        child_path(path, other),
-        match reason {
-            Some((_, message)) => format!("unsupported field: {message}; remove the field"),
-            None => format!("unknown field: expected one of {}", known.join(", ")),
-        },
-    )
-}
-
-fn list_items<'v>(
-    map: &'v Map<String, Value>,
-    key: &str,
-    path: &str,
-) -> ParseResult<Vec<(String, &'v Value)>> {
-    let field_path = child_path(path, key);
-    match map.get(key) {
-        None | Some(Value::Null) => Ok(Vec::new()),
-        Some(Value::Array(items)) => {
-            let items = items.iter().enumerate();
-            Ok(items
-                .map(|(index, item)| (format!("{field_path}[{index}]"), item))
-                .collect())
+fn node_config(node: Node) -> NodeConfig {
+    let mut config = NodeConfig::new(match node.role {
+        None | Some(NodeRole::ControlPlane) => Role::Manager,
+        Some(NodeRole::Worker) => Role::Worker,
+    });
+    config.labels.extend(node.labels.into_iter().flatten());
+    let mappings = node.extra_port_mappings.into_iter().flatten();
+    config.ports.extend(mappings.map(|mapping| {
+        PortSpec {
+            host_ip: mapping
+                .listen_address
+                .filter(|address| !address.is_unspecified())
+                .map(Into::into),
+            host_port: mapping.host_port.and_then(|port| port.0),
+            container_port: mapping.container_port.get(),
+            protocol: match mapping.protocol {
+                None | Some(PortProtocol::Tcp) => Protocol::Tcp,
+                Some(PortProtocol::Udp) => Protocol::Udp,
+            },
         }
-        Some(_) => field_error(field_path, "expected a list"),
-    }
-}
-
-fn expect_object<'v>(value: &'v Value, path: &str) -> ParseResult<&'v Map<String, Value>> {
-    value
-        .as_object()
-        .map_or_else(|| field_error(path, "expected a mapping"), Ok)
-}
-
-fn expect_string<'v>(value: &'v Value, path: &str) -> ParseResult<&'v str> {
-    value
-        .as_str()
-        .map_or_else(|| field_error(path, "expected a string"), Ok)
-}
-
-fn parse_string<T: std::str::FromStr<Err = Error>>(value: &Value, path: &str) -> ParseResult<T> {
-    let parsed: Result<T> = expect_string(value, path)?.parse();
-    parsed.or_else(|error| field_error(path, error.to_string()))
-}
-
-fn child_path(path: &str, key: &str) -> String {
-    match path {
-        "" => key.to_owned(),
-        path => format!("{path}.{key}"),
-    }
+    }));
+    config
 }
 
 #[cfg(test)]
@@ -347,7 +280,12 @@ mod tests {
                 "featureGates",
                 "no feature gates",
             ),
-            (json!({"nodes": {}}), "nodes", "a list"),
+            (
+                mapping(json!({"hostPort": 1})),
+                "nodes[0].extraPortMappings[0]",
+                "containerPort",
+            ),
+            (json!({"nodes": {}}), "nodes", "a sequence"),
             (json!({"name": "a/b"}), "name", "invalid name"),
             (
                 json!({"nodes": [{"role": "boss"}]}),
@@ -365,8 +303,8 @@ mod tests {
                 "IPv4",
             ),
             (
-                mapping(json!({"hostPort": 1})),
-                "nodes[0].extraPortMappings[0].containerPort",
+                mapping(json!({"containerPort": 1, "hostPort": 65536})),
+                "nodes[0].extraPortMappings[0].hostPort",
                 "1 to 65535",
             ),
             (

@@ -262,10 +262,7 @@ async fn container_target(host: &dyn Host, container: &str, path: &str) -> Resul
             )));
         }
     };
-    let path = paths::with_suffix_of(
-        &paths::clean(&format!("/{}", target.trim_start_matches('/'))),
-        &target,
-    );
+    let path = paths::with_suffix_of(&orc_base::path::rooted(&target), &target);
     Ok(Target { path, kind })
 }
 

@@ -1,6 +1,6 @@
 //! Where `docker cp` extracts an archive, and under which name. The rules are those of `cp -a`.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 
 use orc_base::{Error, Result, os};
 
@@ -85,17 +85,7 @@ pub(crate) fn split(path: &str) -> (String, String) {
 
 /// Lexically removes `.`, `..` and repeated slashes.
 pub(crate) fn clean(path: &str) -> String {
-    let mut cleaned = PathBuf::new();
-    for part in Path::new(path).components() {
-        match part {
-            Component::CurDir => {}
-            Component::ParentDir if cleaned.file_name().is_some_and(|name| name != "..") => {
-                cleaned.pop();
-            }
-            Component::ParentDir if cleaned.has_root() => {}
-            other => cleaned.push(other),
-        }
-    }
+    let cleaned = orc_base::path::clean_local(Path::new(path));
     match cleaned.as_os_str().is_empty() {
         true => ".".into(),
         false => os::to_slash(cleaned),

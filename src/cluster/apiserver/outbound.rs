@@ -158,11 +158,8 @@ impl Outbound {
         if let Some(certificate) = &self.certificate {
             tls.client_auth_cert_resolver = certificate.clone();
         }
-        let mut builder = Client::builder()
-            .tls_backend_preconfigured(tls)
-            .http1_only()
+        let mut builder = orc_tls::http::client(tls)
             .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(Duration::from_secs(10))
             // A connection to a pod that is gone is never closed by its peer.
             .pool_idle_timeout(Duration::from_secs(2));

@@ -14,18 +14,9 @@ pub fn retry_after(header: &str, now: Time) -> Option<Duration> {
     Some(http_date(header)?.since(now))
 }
 
-/// Parses an IMF-fixdate such as `Sun, 06 Nov 1994 08:49:37 GMT`. The RFC's two obsolete formats are not
-/// supported.
+/// Parses a date such as `Sun, 06 Nov 1994 08:49:37 GMT`.
 pub fn http_date(text: &str) -> Option<Time> {
-    const MONTHS: [&str; 12] = [
-        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-    ];
-    let words: Vec<&str> = text.split_ascii_whitespace().collect();
-    let [_, day, month, year, time, "GMT"] = words.as_slice() else {
-        return None;
-    };
-    let month = 1 + MONTHS.iter().position(|name| name == month)?;
-    format!("{year}-{month:02}-{day}T{time}Z").parse().ok()
+    httpdate::parse_http_date(text).ok().map(Time::from)
 }
 
 #[test]

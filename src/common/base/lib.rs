@@ -20,6 +20,7 @@ pub mod id;
 pub mod metrics;
 pub mod name;
 pub mod os;
+pub mod path;
 mod random_name;
 pub mod redact;
 pub mod release;

@@ -3,66 +3,56 @@
 //! Windows PowerShell writes UTF-16, and older editors leave Latin-1 bytes in comments. Any other
 //! invalid byte is an error, because a guess could silently change a password or a path.
 
+use std::borrow::Cow;
+
+use encoding_rs::UTF_8;
+
 use crate::{Error, Result};
 
-/// Decodes UTF-8 or UTF-16, and drops the byte order mark. `name` identifies the file in errors.
+/// Decodes UTF-8, or the encoding that a byte order mark names. `name` identifies the file in errors.
 pub fn decode(name: &str, bytes: &[u8]) -> Result<String> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(name, rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(name, rest, u16::from_be_bytes),
-        [1..=0x7f, 0, 1..=0x7f, 0, ..] => utf16(name, bytes, u16::from_le_bytes),
-        [0, 1..=0x7f, 0, 1..=0x7f, ..] => utf16(name, bytes, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(name, rest),
-        _ => utf8(name, bytes),
-    }?;
-    // PowerShell's `>>` appends UTF-16 to a file in any encoding.
-    if let Some(at) = text.find('\0') {
-        return Err(invalid(name, &text[..at], "unexpected NUL byte"));
-    }
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
     // With CR alone as the line ending, a first line that is a comment would hide the whole file.
-    Ok(if text.contains('\n') {
-        text
+    let text = if text.contains('\n') {
+        text.into_owned()
     } else {
         text.replace('\r', "\n")
-    })
-}
-
-fn utf16(name: &str, bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String> {
-    let (pairs, rest) = bytes.as_chunks();
-    let mut text = String::with_capacity(pairs.len());
-    for character in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        let character = character.map_err(|_| invalid(name, &text, "invalid UTF-16"))?;
-        text.push(character);
-    }
-    if !rest.is_empty() {
-        return Err(invalid(name, &text, "invalid UTF-16"));
+    };
+    for (line, number) in text.lines().zip(1..) {
+        // PowerShell's `>>` appends UTF-16 to a file in any encoding.
+        let problem = if line.contains('\0') {
+            "unexpected NUL byte".to_owned()
+        } else if is_malformed && before_comment(line).contains(char::REPLACEMENT_CHARACTER) {
+            format!("invalid {}", encoding.name())
+        } else {
+            continue;
+        };
+        return Err(Error::invalid(format!(
+            "{name}:{number}: {problem}: save the file as UTF-8"
+        )));
     }
     Ok(text)
 }
 
-fn utf8(name: &str, bytes: &[u8]) -> Result<String> {
-    let mut text = String::with_capacity(bytes.len());
-    for line in bytes.split_inclusive(|byte| *byte == b'\n') {
-        let mut in_comment = false;
-        for chunk in line.utf8_chunks() {
-            let valid = chunk.valid();
-            text.push_str(valid);
-            if chunk.invalid().is_empty() {
-                continue;
-            }
-            in_comment |= valid.starts_with('#') || valid.contains(" #") || valid.contains("\t#");
-            if !in_comment {
-                return Err(invalid(name, &text, "invalid UTF-8"));
-            }
-            text.extend(chunk.invalid().iter().copied().map(char::from));
+/// Like [`decode`], for a format whose own parser rejects or skips what is invalid, such as PEM.
+pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    UTF_8.decode(bytes).0
+}
+
+/// A comment starts with a `#` at the start of a word, outside quotes.
+fn before_comment(line: &str) -> &str {
+    let mut quote = None;
+    let mut previous = ' ';
+    for (at, character) in line.char_indices() {
+        match (quote, character) {
+            (None, '#') if previous.is_whitespace() => return &line[..at],
+            (None, '"' | '\'') if !previous.is_alphanumeric() => quote = Some(character),
+            (Some(open), _) if character == open && previous != '\\' => quote = None,
+            _ => {}
         }
+        previous = character;
     }
-    Ok(text)
-}
-
-fn invalid(name: &str, before: &str, problem: &str) -> Error {
-    let line = 1 + before.matches('\n').count();
-    Error::invalid(format!("{name}:{line}: {problem}: save the file as UTF-8"))
+    line
 }
 
 #[cfg(test)]
@@ -70,22 +60,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decodes_utf16_with_and_without_a_byte_order_mark() {
+    fn follows_a_byte_order_mark() {
         let text = "A=é🦀\r\n";
-        for mark in ["", "\u{feff}"] {
-            let marked = format!("{mark}{text}");
-            assert_eq!(decode("f", marked.as_bytes()).unwrap(), text);
-            for order in [u16::to_le_bytes, u16::to_be_bytes] {
-                let bytes: Vec<u8> = marked.encode_utf16().flat_map(order).collect();
-                assert_eq!(decode("f", &bytes).unwrap(), text);
-            }
+        let marked = format!("\u{feff}{text}");
+        assert_eq!(decode("f", text.as_bytes()).unwrap(), text);
+        assert_eq!(decode("f", marked.as_bytes()).unwrap(), text);
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<u8> = marked.encode_utf16().flat_map(order).collect();
+            assert_eq!(decode("f", &bytes).unwrap(), text);
         }
     }
 
     #[test]
-    fn reads_comments_as_latin_1() {
-        let text = decode("f", b"# \xe9t\xe9\nA=\xc3\xa9 # \xfc\n").unwrap();
-        assert_eq!(text, "# été\nA=é # ü\n");
+    fn comments_may_have_stray_bytes() {
+        let text = decode("f", b"#\xe9\nA='\xc3\xa9' # \xfc\nB=it's\t# \xfc\n").unwrap();
+        assert_eq!(text, "#\u{fffd}\nA='é' # \u{fffd}\nB=it's\t# \u{fffd}\n");
     }
 
     #[test]
@@ -98,9 +87,12 @@ mod tests {
     fn errors_name_the_line() {
         for (bytes, expected) in [
             (&b"# c\nA=x#\xe9\n"[..], "f:2: invalid UTF-8"),
+            (b"A=\"x #\xe9\"\n", "f:1: invalid UTF-8"),
+            (b"# c\rA=\xe9\r", "f:2: invalid UTF-8"),
+            (b"A\0=\0b\0", "f:1: unexpected NUL byte"),
             (b"a\nb\0\r\0\n\0", "f:2: unexpected NUL byte"),
-            (b"\xff\xfea\0\n\0b", "f:2: invalid UTF-16"),
-            (b"\xff\xfe\x00\xd8a\0", "f:1: invalid UTF-16"),
+            (b"\xff\xfea\0\n\0b", "f:2: invalid UTF-16LE"),
+            (b"\xff\xfe\x00\xd8a\0", "f:1: invalid UTF-16LE"),
         ] {
             let error = decode("f", bytes).unwrap_err().to_string();
             assert_eq!(error, format!("{expected}: save the file as UTF-8"));

@@ -261,15 +261,7 @@ fn shown(path: &Path) -> String {
 
 /// `path` as an absolute path without `.` and `..`, resolved lexically: `..` stops at the root.
 pub fn clean(path: &str) -> PathBuf {
-    let mut cleaned = PathBuf::from("/");
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(cleaned.pop()),
-            name => cleaned.push(name),
-        }
-    }
-    cleaned
+    orc_base::path::rooted(path).into()
 }
 
 #[cfg(test)]

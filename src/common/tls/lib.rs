@@ -11,6 +11,7 @@
 //! ```
 
 mod config;
+pub mod http;
 mod pem;
 mod verifier;
 

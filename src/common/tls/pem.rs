@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use orc_base::text::decode_lossy;
 use orc_base::{Context as _, Error, Result, fs};
 use rustls::crypto::ring::default_provider;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -16,7 +17,7 @@ pub type Certificates = Vec<CertificateDer<'static>>;
 
 /// Parses a bundle, which may be empty. As in Go, malformed blocks are skipped if there is a valid one.
 pub fn certificates(pem: &[u8]) -> Result<Certificates> {
-    let blocks: Vec<_> = CertificateDer::pem_slice_iter(without_bom(pem)).collect();
+    let blocks: Vec<_> = CertificateDer::pem_slice_iter(decode_lossy(pem).as_bytes()).collect();
     if !blocks.is_empty() && blocks.iter().all(Result::is_err) {
         return Err(Error::invalid("malformed PEM certificate"));
     }
@@ -62,10 +63,6 @@ pub fn server_key(chain: &str, key: &str) -> Result<CertifiedKey> {
     }
 }
 
-fn without_bom(pem: &[u8]) -> &[u8] {
-    pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem)
-}
-
 /// A client certificate with its private key.
 #[derive(Debug, Clone)]
 pub struct Identity(pub(crate) CertifiedKey);
@@ -73,7 +70,7 @@ pub struct Identity(pub(crate) CertifiedKey);
 impl Identity {
     /// Fails if the key does not match the first certificate.
     pub fn new(chain: Certificates, key_pem: &[u8]) -> Result<Self> {
-        let key = PrivateKeyDer::from_pem_slice(without_bom(key_pem))
+        let key = PrivateKeyDer::from_pem_slice(decode_lossy(key_pem).as_bytes())
             .map_err(|_| Error::invalid("not an unencrypted PEM private key"))?;
         CertifiedKey::from_der(chain, key, &default_provider())
             .map(Self)

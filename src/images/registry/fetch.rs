@@ -147,13 +147,9 @@ fn client(http: &Arc<HttpClient>) -> Result<Client> {
         ..Tls::default()
     };
     let proxies = http.config.proxies.clone();
-    Client::builder()
-        .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")))
+    orc_tls::http::client(tls.load()?)
         .redirect(redirect_policy(proxies.clone()))
         .connect_timeout(CONNECT_TIMEOUT)
-        // No transparent decompression: the user wants the file as it is served.
-        .http1_only()
-        .tls_backend_preconfigured(tls.load()?)
         .proxy(Proxy::custom(move |url| {
             proxy::select(&proxies, url).ok().flatten()
         }))

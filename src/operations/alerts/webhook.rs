@@ -232,12 +232,8 @@ impl Webhook {
 
     fn client(&self) -> Result<Client> {
         let trust = orc_tls::Trust::Roots(orc_tls::system_roots());
-        let mut builder = Client::builder()
-            .tls_backend_preconfigured(orc_tls::client(trust, None))
-            .http1_only()
+        let mut builder = orc_tls::http::client(orc_tls::client(trust, None))
             .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")))
             .timeout(TIMEOUT);
         if let Some(proxy) = &self.proxy {
             builder = builder.proxy(Proxy::all(proxy.clone()).map_err(root_cause)?);

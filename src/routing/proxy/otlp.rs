@@ -4,11 +4,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Uri, Version};
-use hyper_util::rt::TokioIo;
 use orc_base::error::excerpt;
 use orc_base::{Error, Result, Time};
 use serde_json::{Value, json};
@@ -147,16 +144,8 @@ async fn post(
     let request = Request::post(url.path_and_query().map_or("/", |target| target.as_str()))
         .header(header::HOST, authority.as_str())
         .header(header::CONTENT_TYPE, "application/json")
-        .body(Full::new(Bytes::from(body)))?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let exchange = async move {
-        sender
-            .send_request(request)
-            .await
-            .map(|response| response.status())
-    };
-    match tokio::join!(exchange, connection).0? {
+        .body(body)?;
+    match orc_tls::http::send(stream, request).await?.status() {
         status if status.is_success() => Ok(()),
         status => Err(format!("the collector responded with {status}").into()),
     }

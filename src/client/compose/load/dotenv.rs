@@ -32,10 +32,9 @@ pub(crate) fn parse(
     outer: &BTreeMap<String, String>,
     budget: &mut Budget,
 ) -> Result<BTreeMap<String, String>> {
-    let text = source.text();
     let parser = Parser {
         source,
-        rest: text.strip_prefix('\u{feff}').unwrap_or(text),
+        rest: source.text(),
         line: 1,
         outer,
         visible: match grammar {
@@ -322,7 +321,7 @@ mod tests {
     #[test]
     fn parses_compose_syntax() {
         check(
-            "\u{feff}A=1\n# c\nB = 2 # c\nexport C='x\\n$A'\nD=\"y\\n$A ${OUT}\"\nE: 5\n\nF=\n",
+            "A=1\n# c\nB = 2 # c\nexport C='x\\n$A'\nD=\"y\\n$A ${OUT}\"\nE: 5\n\nF=\n",
             &[
                 ("A", "1"),
                 ("B", "2"),

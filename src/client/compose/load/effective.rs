@@ -3,7 +3,6 @@
 //! `config` and the config hash need the project exactly as Compose holds it. Checks and the typed
 //! model use this copy instead, in which an empty string is "not given" and paths are clean.
 
-use crate::load::files::clean;
 use crate::spec::root::ROOT;
 use crate::spec::{Shape, find};
 use crate::yaml::node::{Map, Node, Value};
@@ -86,7 +85,7 @@ pub(crate) fn clean_bind_sources(service: &mut Map) {
             && let Some(Value::Text(source)) = mount.get_mut("source").map(|node| &mut node.value)
             && source.starts_with('/')
         {
-            *source = clean(source);
+            *source = orc_base::path::rooted(source);
         }
     }
 }

@@ -182,22 +182,7 @@ pub(crate) fn resolve_symlinks(files: &dyn Files, path: &Path) -> PathBuf {
 
 /// Joins and lexically cleans paths, like Go's `filepath.Join`: `a/./b/../c` becomes `a/c`.
 pub fn join(base: &Path, path: &str) -> PathBuf {
-    use std::path::Component;
-    let mut cleaned = PathBuf::new();
-    for part in base.join(path).components() {
-        match part {
-            Component::CurDir => {}
-            Component::ParentDir => match cleaned.components().next_back() {
-                Some(Component::Normal(_)) => {
-                    cleaned.pop();
-                }
-                Some(Component::RootDir) => {}
-                _ => cleaned.push(".."),
-            },
-            part => cleaned.push(part),
-        }
-    }
-    cleaned
+    orc_base::path::clean_local(&base.join(path))
 }
 
 /// The override of a file for a member of a context group: `compose.eu.yaml` for `compose.yaml`.
@@ -219,12 +204,6 @@ pub fn relative(base: &Path, path: &Path) -> String {
     format!("{start}{}", os::to_slash(rest))
         .trim_end_matches('/')
         .to_owned()
-}
-
-/// Removes `.` and `..` from an absolute path in a container or on the daemon's host.
-pub(crate) fn clean(path: &str) -> String {
-    // Windows would take two slashes for a network share.
-    os::to_slash(join(Path::new("/"), path.trim_start_matches('/')))
 }
 
 /// In-memory files for tests.

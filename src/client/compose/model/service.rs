@@ -602,7 +602,7 @@ pub struct Port {
 impl FileReference {
     /// The path in the container, if this refers to a config.
     pub fn config_target(&self) -> String {
-        crate::load::files::clean(self.target.as_ref().unwrap_or(&self.source))
+        orc_base::path::rooted(self.target.as_ref().unwrap_or(&self.source))
     }
 }
 

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use serde_json::{Value as Json, json};
 
 use crate::load::effective::clean_bind_sources;
-use crate::load::files::clean;
 use crate::model::service::Service;
 use crate::output::encode::{self, Dialect, Encoded};
 use crate::output::render;
@@ -183,7 +182,7 @@ pub(crate) fn volume_hashes(node: &Node) -> (String, String) {
     if let Some(Json::String(device)) = volume.pointer_mut("/driver_opts/device")
         && device.starts_with('/')
     {
-        *device = clean(device);
+        *device = orc_base::path::rooted(device);
     }
     (current, hash(&volume, VOLUME, Dialect::Legacy))
 }

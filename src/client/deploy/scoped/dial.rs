@@ -60,9 +60,6 @@ impl ClusterPort {
             .connect(name, stream)
             .await
             .map_err(handshake_error)?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(transport_error)?;
         let mut request = Request::get(orc_kube::routes::SESSION.path(&access.namespace))
             .header(HOST, &access.server_name)
             .header(CONNECTION, "Upgrade")
@@ -70,9 +67,10 @@ impl ClusterPort {
         if let Identity::Token(token) = &access.identity {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
-        let response = sender.send_request(request.body(String::new()).map_err(transport_error)?);
-        tokio::spawn(connection.with_upgrades());
-        let response = response.await.map_err(transport_error)?;
+        let request = request.body(String::new()).map_err(transport_error)?;
+        let response = orc_tls::http::send(stream, request)
+            .await
+            .map_err(transport_error)?;
         let code = response.status();
         if code == StatusCode::SWITCHING_PROTOCOLS {
             return Ok(Box::new(TokioIo::new(

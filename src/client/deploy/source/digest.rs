@@ -48,8 +48,10 @@ pub(super) fn of(checkout: &Checkout<'_>, project: &Project) -> Result<String> {
             let candidates = own.into_iter().chain([context.join(".dockerignore")]);
             let file = candidates.filter_map(|path| resolve(&path)).next();
             // The build reports a file that is invalid.
-            let patterns = file.and_then(|path| std::fs::read_to_string(path).ok());
-            let patterns = patterns.unwrap_or_default();
+            let bytes = file
+                .and_then(|path| std::fs::read(path).ok())
+                .unwrap_or_default();
+            let patterns = orc_base::text::decode_lossy(&bytes);
             text += &patterns;
             text += &build_context(&context, &Ignore::parse(&patterns).unwrap_or_default())?;
         }

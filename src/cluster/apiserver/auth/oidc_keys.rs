@@ -6,7 +6,7 @@ use std::time::Duration;
 use jsonwebtoken::DecodingKey;
 use orc_base::{Error, Result};
 use orc_kube::json::{items, text};
-use reqwest::{Client, Proxy};
+use reqwest::Proxy;
 use serde_json::Value;
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::time::Instant;
@@ -73,10 +73,9 @@ impl ProviderKeys {
 
     async fn fetch(&self) -> Result<Vec<DecodingKey>> {
         // Redirects are followed, but only to HTTPS URLs.
-        let mut builder = Client::builder()
-            .tls_backend_preconfigured(self.issuer.trust.config()?)
+        let mut builder = orc_tls::http::client(self.issuer.trust.config()?)
+            .redirect(reqwest::redirect::Policy::default())
             .https_only(true)
-            .http1_only()
             .no_proxy();
         if let Some(proxy) = self.proxy.get() {
             builder = builder.proxy(proxy.clone());

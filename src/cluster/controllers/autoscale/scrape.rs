@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::header::{ACCEPT, CONNECTION, HOST};
-use hyper_util::rt::TokioIo;
 use orc_base::{Context as _, Error, Result};
 use orc_host::swarm::autoscale::ScrapedMetric;
 use orc_kube::Object;
@@ -94,11 +93,7 @@ async fn get(
         .header(CONNECTION, "close")
         .body(String::new())?;
     let stream = nodes.port_forward(pod, metric.port).await?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // It ends when the sender and the response are dropped.
-    tokio::spawn(connection);
-    let response = sender.send_request(request).await?;
+    let response = orc_tls::http::send(stream, request).await?;
     if !response.status().is_success() {
         return Err(format!("{} returned {}", metric.path, response.status()).into());
     }

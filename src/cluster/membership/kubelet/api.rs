@@ -47,7 +47,7 @@ async fn get(sources: &Sources, daemon_metrics: &Metrics, path: &str) -> Result<
             let pods = sources.agent.pods();
             json!({ "kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": Vec::from_iter(pods.iter().map(PodSnapshot::object)) }).to_string()
         }
-        "stats/summary" => sources.summary().await?.to_string(),
+        "stats/summary" => serde_json::to_string(&sources.summary().await?)?,
         _ => {
             return Err(Error::not_found(
                 "the node serves only /healthz, /metrics, /metrics/cadvisor, /metrics/probes, /metrics/resource, /metrics/slis, /pods and /stats/summary",

@@ -95,25 +95,23 @@ pub(super) async fn node(sources: &Sources) -> Result<String> {
     let pods = sources.agent.pods();
     let volumes = join_all(pods.iter().map(|pod| sources.volumes(pod))).await;
     // Several pods can mount one claim.
-    let claims = BTreeMap::from_iter(volumes.iter().flatten().map(|volume| {
-        (
-            ["namespace", "name"].map(|field| text(&volume["pvcRef"], field)),
-            volume,
-        )
+    let claims = BTreeMap::from_iter(volumes.iter().flatten().filter_map(|volume| {
+        let claim = volume.pvc_ref.as_ref()?;
+        Some(([claim.namespace.as_str(), claim.name.as_str()], &volume.fs))
     }));
-    for ([namespace, claim], volume) in claims {
-        for (name, field) in [
-            ("available_bytes", "availableBytes"),
-            ("capacity_bytes", "capacityBytes"),
-            ("used_bytes", "usedBytes"),
-            ("inodes", "inodes"),
-            ("inodes_free", "inodesFree"),
-            ("inodes_used", "inodesUsed"),
+    for ([namespace, claim], fs) in claims {
+        for (name, value) in [
+            ("available_bytes", fs.available_bytes),
+            ("capacity_bytes", fs.capacity_bytes),
+            ("used_bytes", fs.used_bytes),
+            ("inodes", fs.inodes),
+            ("inodes_free", fs.inodes_free),
+            ("inodes_used", fs.inodes_used),
         ] {
             output.add(
                 &format!("kubelet_volume_stats_{name}"),
                 &[("namespace", namespace), ("persistentvolumeclaim", claim)],
-                volume[field].as_f64().unwrap_or_default(),
+                value as f64,
             );
         }
     }

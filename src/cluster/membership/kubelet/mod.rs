@@ -10,4 +10,5 @@ mod log_file;
 pub(crate) mod logs;
 mod metrics;
 pub(crate) mod services;
+mod stats;
 mod summary;

@@ -17,9 +17,11 @@ use orc_kube::{Quantity, format_time};
 use orc_kubelet::{Agent, PodSnapshot, VolumeLocation};
 use orc_telemetry::machine::Machine;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
 use crate::kubelet::kernel::Counters;
+use crate::kubelet::stats::{
+    self, CpuStats, FsStats, MemoryStats, PodStats, Summary, SwapStats, Usage, VolumeStats,
+};
 
 const FILESYSTEM_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -53,7 +55,7 @@ impl Sources {
         .await
     }
 
-    pub(super) async fn summary(&self) -> Result<Value> {
+    pub(super) async fn summary(&self) -> Result<Summary> {
         let usage = self.usage.usage(&self.node).await?;
         let ((machine, samples), now) = (self.sample().await?, self.clock.now());
         let (time, data_root) = (
@@ -71,34 +73,53 @@ impl Sources {
             Counters::read(),
             format_time(Time::from_secs(machine.boot_time.cast_signed())),
         );
-        let rate = pods
-            .iter()
-            .filter_map(|pod| pod["cpu"]["usageNanoCores"].as_u64())
-            .sum();
+        let rate = pods.iter().map(|pod| pod.usage.cpu.usage_nano_cores).sum();
         let all = Vec::from_iter(samples.into_values().flatten());
-        let mut all_pods = totals(&all, rate, Some(machine.memory_bytes), now);
-        (all_pods["name"], all_pods["startTime"]) = ("pods".into(), json!(started));
-        let node = json!({
-            "nodeName": self.node,
-            "startTime": started,
-            "systemContainers": [all_pods],
-            "cpu": { "time": time, "usageNanoCores": usage.node.cpu_nanocores, "usageCoreNanoSeconds": machine.cpu_ns },
-            "memory": {
-                "time": time,
-                "availableBytes": machine.memory_bytes - machine.working_set_bytes,
-                "usageBytes": machine.used_bytes,
-                "workingSetBytes": machine.working_set_bytes,
-                "rssBytes": counters.anonymous_bytes,
-                "pageFaults": counters.page_faults,
-                "majorPageFaults": counters.major_page_faults,
+        let all_pods = stats::ContainerStats {
+            name: "pods".into(),
+            start_time: started.clone(),
+            usage: totals(&all, rate, Some(machine.memory_bytes), now),
+            rootfs: None,
+            logs: None,
+        };
+        let node = stats::NodeStats {
+            node_name: self.node.clone(),
+            start_time: started,
+            system_containers: vec![all_pods],
+            usage: Usage {
+                cpu: CpuStats {
+                    time: time.clone(),
+                    usage_nano_cores: usage.node.cpu_nanocores,
+                    usage_core_nano_seconds: machine.cpu_ns,
+                },
+                memory: MemoryStats {
+                    time: time.clone(),
+                    available_bytes: Some(machine.memory_bytes - machine.working_set_bytes),
+                    usage_bytes: machine.used_bytes,
+                    working_set_bytes: machine.working_set_bytes,
+                    rss_bytes: counters.anonymous_bytes,
+                    page_faults: counters.page_faults,
+                    major_page_faults: counters.major_page_faults,
+                },
+                swap: SwapStats {
+                    time: time.clone(),
+                    swap_available_bytes: Some(counters.free_swap_bytes),
+                    swap_usage_bytes: counters.used_swap_bytes(),
+                },
             },
-            "swap": { "time": time, "swapAvailableBytes": counters.free_swap_bytes, "swapUsageBytes": counters.used_swap_bytes() },
-            "network": network(&self.engine.host_interfaces(), now),
-            "rlimit": { "time": time, "maxpid": counters.max_threads, "curproc": counters.threads },
-            "fs": data_root,
-            "runtime": { "imageFs": data_root, "containerFs": data_root },
-        });
-        Ok(json!({ "node": node, "pods": pods }))
+            network: network(&self.engine.host_interfaces(), now),
+            rlimit: stats::RlimitStats {
+                time,
+                maxpid: counters.max_threads,
+                curproc: counters.threads,
+            },
+            fs: data_root.clone(),
+            runtime: stats::RuntimeStats {
+                image_fs: data_root.clone(),
+                container_fs: data_root,
+            },
+        };
+        Ok(Summary { node, pods })
     }
 
     /// `disk` describes the file system of the data root.
@@ -107,8 +128,8 @@ impl Sources {
         pod: &PodSnapshot,
         samples: &PodSamples,
         usage: &NodeUsage,
-        disk: &Value,
-    ) -> Option<Value> {
+        disk: &FsStats,
+    ) -> Option<PodStats> {
         let [namespace, name, uid] =
             ["namespace", "name", "uid"].map(|field| text(&pod.object()["metadata"], field));
         let samples = samples.get(&[namespace, name].map(str::to_owned))?;
@@ -130,19 +151,8 @@ impl Sources {
                 .iter()
                 .try_fold(0, |sum: u64, sample| sum.checked_add(limit(sample)?))
         });
-        let mut summary = totals(samples, samples.iter().map(rate).sum(), pod_limit, now);
-        summary["podRef"] = json!({ "name": name, "namespace": namespace, "uid": uid });
-        summary["startTime"] = pod.object()["status"]["startTime"].clone();
         let (mut containers, mut ephemeral, mut processes) = (Vec::new(), Vec::new(), 0);
         for sample in samples {
-            let mut container = totals(
-                std::slice::from_ref(sample),
-                rate(sample),
-                limit(sample),
-                now,
-            );
-            container["name"] = json!(sample.origin.container);
-            container["startTime"] = json!(format_time(sample.started));
             let (engine, id) = (self.engine.clone(), sample.origin.id.clone());
             // The container may have been removed since.
             let Footprint {
@@ -152,30 +162,53 @@ impl Sources {
             } = blocking(move || engine.footprint(&id))
                 .await
                 .unwrap_or_default();
-            (container["rootfs"], container["logs"]) =
-                (with_usage(disk, &[layer]), with_usage(disk, &[logs]));
-            containers.push(container);
+            containers.push(stats::ContainerStats {
+                name: sample.origin.container.clone(),
+                start_time: format_time(sample.started),
+                usage: totals(
+                    std::slice::from_ref(sample),
+                    rate(sample),
+                    limit(sample),
+                    now,
+                ),
+                rootfs: Some(with_usage(disk, &[layer])),
+                logs: Some(with_usage(disk, &[logs])),
+            });
             ephemeral.extend([layer, logs]);
             processes += count;
         }
         let mut volumes = self.volumes(pod).await;
         for (name, volume, is_on_disk) in pod.own_volumes() {
-            if let Some((mut stats, used)) = self.own_volume(volume, now).await {
-                stats["name"] = name.into();
-                volumes.push(stats);
+            if let Some((fs, used)) = self.own_volume(volume, now).await {
+                volumes.push(VolumeStats {
+                    name: name.into(),
+                    pvc_ref: None,
+                    fs,
+                });
                 ephemeral.extend(is_on_disk.then_some(used));
             }
         }
-        summary["containers"] = containers.into();
-        summary["network"] = network(&samples[0].stats.networks, now);
-        summary["volume"] = volumes.into();
-        summary["ephemeral-storage"] = with_usage(disk, &ephemeral);
-        summary["process_stats"] = json!({ "process_count": processes });
-        summary.as_object_mut()?.retain(|_, value| !value.is_null());
-        Some(summary)
+        Some(PodStats {
+            pod_ref: stats::PodReference {
+                name: name.into(),
+                namespace: namespace.into(),
+                uid: uid.into(),
+            },
+            start_time: pod.object()["status"]["startTime"]
+                .as_str()
+                .map(str::to_owned),
+            containers,
+            usage: totals(samples, samples.iter().map(rate).sum(), pod_limit, now),
+            network: network(&samples[0].stats.networks, now),
+            volume: volumes,
+            ephemeral_storage: with_usage(disk, &ephemeral),
+            process_stats: stats::ProcessStats {
+                process_count: processes,
+            },
+        })
     }
 
-    async fn own_volume(&self, name: String, now: Time) -> Option<(Value, FileUsage)> {
+    async fn own_volume(&self, name: String, now: Time) -> Option<(FsStats, FileUsage)> {
         let (engine, path) = (
             self.engine.clone(),
             self.engine.inspect_volume(&name).await.ok()?.mountpoint,
@@ -188,7 +221,7 @@ impl Sources {
     }
 
     /// The file system of each claim that the pod has mounted.
-    pub(super) async fn volumes(&self, pod: &PodSnapshot) -> Vec<Value> {
+    pub(super) async fn volumes(&self, pod: &PodSnapshot) -> Vec<VolumeStats> {
         let mut volumes = Vec::new();
         for (name, claim, location) in pod.claims() {
             let path = match location {
@@ -200,12 +233,17 @@ impl Sources {
                     .map(|volume| volume.mountpoint),
             };
             if let Ok(path) = path
-                && let Some(mut volume) = filesystem(path.into(), self.clock.now()).await
+                && let Some(fs) = filesystem(path.into(), self.clock.now()).await
             {
-                volume["name"] = name.into();
-                volume["pvcRef"] =
-                    json!({ "name": claim, "namespace": pod.object()["metadata"]["namespace"] });
-                volumes.push(volume);
+                let claim = stats::PvcReference {
+                    name: claim,
+                    namespace: text(&pod.object()["metadata"], "namespace").into(),
+                };
+                volumes.push(VolumeStats {
+                    name: name.into(),
+                    pvc_ref: Some(claim),
+                    fs,
+                });
             }
         }
         volumes
@@ -213,29 +251,35 @@ impl Sources {
 }
 
 /// The statistics of a file system, with the usage of some of its files instead of all.
-fn with_usage(filesystem: &Value, parts: &[FileUsage]) -> Value {
-    let mut stats = filesystem.clone();
-    stats["usedBytes"] = parts.iter().map(|part| part.bytes).sum::<u64>().into();
-    stats["inodesUsed"] = parts.iter().map(|part| part.inodes).sum::<u64>().into();
-    stats
+fn with_usage(filesystem: &FsStats, parts: &[FileUsage]) -> FsStats {
+    FsStats {
+        used_bytes: parts.iter().map(|part| part.bytes).sum(),
+        inodes_used: parts.iter().map(|part| part.inodes).sum(),
+        ..filesystem.clone()
+    }
 }
 
-/// Repeats the default interface at the top level. Null if there is none.
-fn network(interfaces: &BTreeMap<String, NetworkStats>, now: Time) -> Value {
-    let describe = |(name, counters): (&String, &NetworkStats)| json!({ "name": name, "rxBytes": counters.received_bytes, "rxErrors": counters.receive_errors, "txBytes": counters.sent_bytes, "txErrors": counters.send_errors });
+/// Repeats the default interface at the top level.
+fn network(interfaces: &BTreeMap<String, NetworkStats>, now: Time) -> Option<stats::NetworkStats> {
+    let describe = |(name, counters): (&String, &NetworkStats)| stats::InterfaceStats {
+        name: name.clone(),
+        rx_bytes: counters.received_bytes,
+        rx_errors: counters.receive_errors,
+        tx_bytes: counters.sent_bytes,
+        tx_errors: counters.send_errors,
+    };
     let busiest = interfaces
         .iter()
         .max_by_key(|(_, counters)| counters.received_bytes);
-    let Some(mut network) = interfaces.get_key_value("eth0").or(busiest).map(describe) else {
-        return Value::Null;
-    };
-    network["time"] = json!(format_time(now));
-    network["interfaces"] = interfaces.iter().map(describe).collect();
-    network
+    Some(stats::NetworkStats {
+        time: format_time(now),
+        default: describe(interfaces.get_key_value("eth0").or(busiest)?),
+        interfaces: interfaces.iter().map(describe).collect(),
+    })
 }
 
 /// The CPU, memory and swap of some containers. `rate` is in nanocores. Memory is available only below a limit.
-fn totals(samples: &[ContainerStats], rate: u64, memory_limit: Option<u64>, now: Time) -> Value {
+fn totals(samples: &[ContainerStats], rate: u64, memory_limit: Option<u64>, now: Time) -> Usage {
     let sum = |read: &dyn Fn(&Stats) -> Option<u64>| {
         samples
             .iter()
@@ -253,26 +297,31 @@ fn totals(samples: &[ContainerStats], rate: u64, memory_limit: Option<u64>, now:
         format_time(now),
         sum(&|stats| Some(stats.memory_used_bytes())),
     );
-    let mut totals = json!({
-        "swap": { "time": time, "swapUsageBytes": sum(&|stats| stats.swap_bytes) },
-        "cpu": { "time": time, "usageNanoCores": rate, "usageCoreNanoSeconds": sum(&|stats| stats.cpu_ns) },
-        "memory": {
-            "time": time,
-            "usageBytes": sum(&|stats| stats.memory_bytes),
-            "workingSetBytes": working_set,
-            "rssBytes": counter(["total_rss", "anon"]),
-            "pageFaults": counter(["total_pgfault", "pgfault"]),
-            "majorPageFaults": counter(["total_pgmajfault", "pgmajfault"]),
+    Usage {
+        cpu: CpuStats {
+            time: time.clone(),
+            usage_nano_cores: rate,
+            usage_core_nano_seconds: sum(&|stats| stats.cpu_ns),
         },
-    });
-    if let Some(limit) = memory_limit {
-        totals["memory"]["availableBytes"] = limit.saturating_sub(working_set).into();
+        memory: MemoryStats {
+            time: time.clone(),
+            available_bytes: memory_limit.map(|limit| limit.saturating_sub(working_set)),
+            usage_bytes: sum(&|stats| stats.memory_bytes),
+            working_set_bytes: working_set,
+            rss_bytes: counter(["total_rss", "anon"]),
+            page_faults: counter(["total_pgfault", "pgfault"]),
+            major_page_faults: counter(["total_pgmajfault", "pgmajfault"]),
+        },
+        swap: SwapStats {
+            time,
+            swap_available_bytes: None,
+            swap_usage_bytes: sum(&|stats| stats.swap_bytes),
+        },
     }
-    totals
 }
 
 /// A file server that is down blocks the call. Its path is then skipped until the call returns.
-async fn filesystem(path: PathBuf, now: Time) -> Option<Value> {
+async fn filesystem(path: PathBuf, now: Time) -> Option<FsStats> {
     static STUCK: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     let stuck = || STUCK.lock();
     if stuck().contains(&path) {
@@ -294,19 +343,21 @@ async fn filesystem(path: PathBuf, now: Time) -> Option<Value> {
         .ok()?
         .ok()??;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    Some(json!({
-        "time": format_time(now),
-        "availableBytes": bytes(stat.f_bavail),
-        "capacityBytes": bytes(stat.f_blocks),
-        "usedBytes": bytes(stat.f_blocks.saturating_sub(stat.f_bfree)),
-        "inodes": stat.f_files,
-        "inodesFree": stat.f_ffree,
-        "inodesUsed": stat.f_files.saturating_sub(stat.f_ffree),
-    }))
+    Some(FsStats {
+        time: Some(format_time(now)),
+        available_bytes: bytes(stat.f_bavail),
+        capacity_bytes: bytes(stat.f_blocks),
+        used_bytes: bytes(stat.f_blocks.saturating_sub(stat.f_bfree)),
+        inodes: stat.f_files,
+        inodes_free: stat.f_ffree,
+        inodes_used: stat.f_files.saturating_sub(stat.f_ffree),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     #[test]
@@ -324,12 +375,12 @@ mod tests {
             };
             2
         ];
-        let limited = totals(&samples, 0, Some(200), Time::EPOCH);
+        let limited = json!(totals(&samples, 0, Some(200), Time::EPOCH));
         assert_eq!(limited["memory"]["workingSetBytes"], 140);
         assert_eq!(limited["memory"]["availableBytes"], 60);
         assert_eq!(limited["swap"]["swapUsageBytes"], 8);
         assert_eq!(
-            totals(&samples, 0, None, Time::EPOCH)["memory"].get("availableBytes"),
+            json!(totals(&samples, 0, None, Time::EPOCH))["memory"].get("availableBytes"),
             None
         );
     }
@@ -346,7 +397,7 @@ mod tests {
                     },
                 )
             });
-            network(&all.collect(), Time::EPOCH)["name"].clone()
+            json!(network(&all.collect(), Time::EPOCH))["name"].clone()
         };
         assert_eq!(name(&[("dummy0", 9), ("eth0", 1)]), "eth0");
         assert_eq!(name(&[("dummy0", 0), ("ens3", 5), ("wg0", 1)]), "ens3");

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use orc_base::path::rooted;
 use orc_base::{Error, Result, Time};
 
 use crate::container::archive::{ChangeKind, PathChange, PathStat, WriteOptions};
@@ -119,7 +120,7 @@ impl Files {
 
     /// Removes `path` recursively.
     pub(crate) fn remove(&mut self, path: &str) -> Result<()> {
-        let cleaned = clean(path);
+        let cleaned = rooted(path);
         if cleaned == "/" {
             return Err(Error::invalid("the root directory cannot be removed"));
         }
@@ -141,21 +142,11 @@ impl Files {
     }
 
     fn find(&self, path: &str) -> Result<(String, &Node)> {
-        let cleaned = clean(path);
+        let cleaned = rooted(path);
         match self.0.get(&cleaned) {
             Some(node) => Ok((cleaned, node)),
             None => Err(Error::not_found(format!("Could not find the file {path}"))),
         }
-    }
-}
-
-/// The absolute path without `.` and doubled slashes.
-fn clean(path: &str) -> String {
-    let parts = path.split('/').filter(|part| !matches!(*part, "" | "."));
-    let cleaned = parts.fold(String::new(), |all, part| format!("{all}/{part}"));
-    match cleaned.is_empty() {
-        true => "/".into(),
-        false => cleaned,
     }
 }
 

@@ -58,8 +58,7 @@ impl Scheme {
 /// Returns the password hashes by user. As in nginx, a user's first line wins and a third field is a comment.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>> {
     let mut users = BTreeMap::new();
-    for (index, line) in text
-        .trim_start_matches('\u{feff}')
+    for (index, line) in orc_base::text::decode_lossy(text.as_bytes())
         .lines()
         .map(str::trim)
         .enumerate()

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Result};
 use orc_host::image::build::ContextSource;
 
-use crate::flags::csv::{self, BareQuote};
+use crate::flags::csv;
 use crate::flags::mount::absolute;
 use crate::git::is_remote_context;
 
@@ -51,7 +51,7 @@ pub enum Destination {
 /// quoted.
 pub fn parse_fields(text: &str) -> Result<Vec<(String, String)>> {
     let mut fields = Vec::new();
-    let options = csv::parse_options(text, BareQuote::StartsQuoting);
+    let options = csv::parse_options(text);
     for (key, value) in options.map_err(|reason| Error::invalid(format!("`{text}`: {reason}")))? {
         if key.is_empty() {
             return Err(Error::invalid(format!("`{text}`: empty field name")));

@@ -3,20 +3,9 @@
 
 use orc_base::Result;
 
-/// What a quote in the middle of an unquoted field means. Docker always rejects it, but most of orc's
-/// flags have accepted it since the first release.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum BareQuote {
-    Error,
-    StartsQuoting,
-    Literal,
-}
-
-/// Splits a row into fields, each with a key and an optional value.
-pub(super) fn parse_options(
-    text: &str,
-    bare: BareQuote,
-) -> Result<Vec<(String, Option<String>)>, &'static str> {
+/// Splits a row into fields, each with a key and an optional value. As in Go's `encoding/csv`, a stray quote
+/// is an error, which the `csv` crate would accept.
+pub fn parse_options(text: &str) -> Result<Vec<(String, Option<String>)>, &'static str> {
     let (mut options, mut field, mut quoted) = (Vec::new(), String::new(), false);
     let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
@@ -24,14 +13,12 @@ pub(super) fn parse_options(
             '"' if quoted && characters.next_if_eq(&'"').is_some() => field.push('"'),
             '"' if quoted => {
                 quoted = false;
-                if bare != BareQuote::StartsQuoting
-                    && !matches!(characters.peek(), None | Some(','))
-                {
+                if !matches!(characters.peek(), None | Some(',')) {
                     return Err("unexpected character after a closing quote");
                 }
             }
-            '"' if field.is_empty() || bare == BareQuote::StartsQuoting => quoted = true,
-            '"' if bare == BareQuote::Error => {
+            '"' if field.is_empty() => quoted = true,
+            '"' => {
                 return Err("quote inside an unquoted field: quote the whole field");
             }
             ',' if !quoted => options.push(split_key_value(&std::mem::take(&mut field))),
@@ -60,23 +47,10 @@ mod tests {
     #[test]
     fn quotes() {
         let pair = |key: &str, value: &str| (key.to_owned(), Some(value.to_owned()));
-        for bare in [
-            BareQuote::Error,
-            BareQuote::StartsQuoting,
-            BareQuote::Literal,
-        ] {
-            let parsed = parse_options(r#""a=1,""2""",b"#, bare).unwrap();
-            assert_eq!(parsed, [pair("a", r#"1,"2""#), ("b".into(), None)]);
-            assert!(parse_options(r#""a=1"#, bare).is_err());
+        let parsed = parse_options(r#""a=1,""2""",b"#).unwrap();
+        assert_eq!(parsed, [pair("a", r#"1,"2""#), ("b".into(), None)]);
+        for invalid in [r#""a=1"#, r#"a="1""#, r#""a"=1"#] {
+            assert!(parse_options(invalid).is_err(), "{invalid}");
         }
-        assert!(parse_options(r#"a="1""#, BareQuote::Error).is_err());
-        assert_eq!(
-            parse_options(r#"a="1,2""#, BareQuote::StartsQuoting).unwrap(),
-            [pair("a", "1,2")]
-        );
-        assert_eq!(
-            parse_options(r#"a="1""#, BareQuote::Literal).unwrap(),
-            [pair("a", r#""1""#)]
-        );
     }
 }

@@ -42,6 +42,12 @@ fn variables(
                 "{file}:{number}: invalid variable name `{name}`"
             )));
         }
+        // A `#` inside a line starts no comment in this format.
+        if line.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(Error::invalid(format!(
+                "{file}:{number}: invalid UTF-8: save the file as UTF-8"
+            )));
+        }
         match (value, getenv(name)) {
             (Some(value), _) => variables.push(format!("{name}={value}")),
             (None, Some(value)) => variables.push(format!("{name}={value}")),
@@ -63,8 +69,7 @@ pub fn parse_label_file(file: &str, text: &str) -> Result<Vec<String>> {
 }
 
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    text.trim_start_matches('\u{feff}')
-        .lines()
+    text.lines()
         .enumerate()
         .map(|(index, line)| (index + 1, line.trim_start()))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
@@ -131,7 +136,7 @@ mod tests {
 
     #[test]
     fn parses_env_files() {
-        let text = "\u{feff}# comment\n\nA=1\n  B=two words # kept\nHOME\nNOPE\n";
+        let text = "# comment\n\nA=1\n  B=two words # kept\nHOME\nNOPE\n";
         assert_eq!(
             variables("x.env", text, &getenv).unwrap(),
             ["A=1", "B=two words # kept", "HOME=/root"]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use orc_base::{Context, Error, Result};
 use orc_host::container::device_request::DeviceRequest;
 
-use crate::flags::csv::{self, BareQuote};
+use crate::flags::csv;
 
 /// Parses one `--gpus` flag.
 pub fn request(text: &str) -> Result<DeviceRequest> {
@@ -13,7 +13,7 @@ pub fn request(text: &str) -> Result<DeviceRequest> {
 }
 
 fn parse(text: &str) -> Result<DeviceRequest> {
-    let fields = |text: &str| csv::parse_options(text, BareQuote::Error).map_err(Error::invalid);
+    let fields = |text: &str| csv::parse_options(text).map_err(Error::invalid);
     let list = |text: &str| text.split(',').map(String::from).collect::<Vec<_>>();
     let (mut request, mut seen) = (DeviceRequest::default(), BTreeSet::new());
     let (mut count, mut capabilities, mut options) = (None, Vec::new(), Vec::new());

@@ -2,7 +2,7 @@
 
 pub mod build;
 pub mod copy;
-mod csv;
+pub mod csv;
 pub mod detach;
 pub mod env;
 pub mod filter;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use orc_base::{Context, Error, Result, os, units};
 use orc_host::container::{Mount, Submounts, VolumesFrom};
 
-use crate::flags::csv::{self, BareQuote};
+use crate::flags::csv;
 use crate::flags::parse_bool;
 use crate::mount::{PROPAGATIONS, VolumeSpec, file_mode};
 
@@ -98,9 +98,7 @@ pub fn tmpfs(text: &str) -> Result<Mount> {
 pub fn mount(text: &str, directory: &Path) -> Result<Mount> {
     let fail = |reason: String| Error::invalid(format!("invalid `--mount {text}`: {reason}"));
     let mut fields = MountFields::default();
-    for (key, value) in
-        csv::parse_options(text, BareQuote::Error).map_err(|reason| fail(reason.into()))?
-    {
+    for (key, value) in csv::parse_options(text).map_err(|reason| fail(reason.into()))? {
         fields
             .set(&key.trim().to_lowercase(), value.as_deref())
             .map_err(fail)?;

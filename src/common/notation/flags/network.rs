@@ -6,7 +6,7 @@ use orc_base::{Error, Result};
 use orc_host::container::NetworkMode;
 use orc_host::network::{ENDPOINT_INTERFACE, EndpointSpec, Link};
 
-use crate::flags::csv::{self, BareQuote};
+use crate::flags::csv;
 
 /// Parses all `--network` flags into either an exclusive mode or a list of networks to join. `default` means
 /// `bridge`.
@@ -48,9 +48,7 @@ fn endpoint(text: &str) -> Result<EndpointSpec> {
     if !text.contains('=') {
         endpoint.network = resolve_default(text);
     } else {
-        for (key, value) in
-            csv::parse_options(text, BareQuote::Literal).map_err(|reason| fail(reason.into()))?
-        {
+        for (key, value) in csv::parse_options(text).map_err(|reason| fail(reason.into()))? {
             let value = value
                 .as_deref()
                 .ok_or_else(|| fail(format!("`{key}` has no value")))?;

@@ -4,7 +4,7 @@ use orc_base::{Error, Result};
 use orc_host::network::PortBinding;
 use orc_host::swarm::{ServicePort, SourceFile, SourceKind};
 
-use crate::flags::csv::{self, BareQuote};
+use crate::flags::csv;
 use crate::flags::port;
 
 /// `8080:80/tcp` as for containers, or `published=8080,target=80,protocol=tcp,mode=host`.
@@ -34,9 +34,7 @@ fn parse_long_port(text: &str) -> Result<ServicePort> {
     let fail = |reason: &str| Error::invalid(format!("invalid `--publish {text}`: {reason}"));
     let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
     let mut port = ServicePort::default();
-    for (key, value) in
-        csv::parse_options(&text.to_lowercase(), BareQuote::Literal).map_err(fail)?
-    {
+    for (key, value) in csv::parse_options(&text.to_lowercase()).map_err(fail)? {
         let (key, value) = (key.as_str(), value.as_deref().unwrap_or_default());
         let invalid = || fail(&format!("`{key}={value}` is not a valid port"));
         match key {
@@ -75,7 +73,7 @@ pub fn file_reference(kind: SourceKind, text: &str) -> Result<SourceFile> {
         mode: 0o444,
     };
     let options = if text.contains('=') {
-        csv::parse_options(text, BareQuote::Literal).map_err(|reason| fail(reason.into()))?
+        csv::parse_options(text).map_err(|reason| fail(reason.into()))?
     } else {
         vec![("source".into(), Some(text.into()))]
     };

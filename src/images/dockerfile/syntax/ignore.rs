@@ -41,7 +41,6 @@ impl Ignore {
                 "the ignore file exceeds {MAX_BYTES} bytes"
             )));
         }
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let mut ignore = Self::default();
         for (index, line) in text.lines().enumerate() {
             if !line.starts_with('#') {

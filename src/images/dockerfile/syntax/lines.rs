@@ -97,7 +97,6 @@ pub(crate) struct Statements {
 
 /// Splits a file into statements.
 pub(crate) fn split(text: &str) -> Statements {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = Reader {
         lines: text.split_inclusive('\n').collect(),
         next_line: 0,

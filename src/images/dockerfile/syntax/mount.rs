@@ -6,6 +6,7 @@
 use std::fmt;
 
 use orc_base::{Error, Result, spelling, units};
+use orc_notation::flags::csv;
 use orc_notation::mount::Sharing;
 
 /// The `type` option.
@@ -85,11 +86,9 @@ pub(crate) type MountOption = (String, Option<String>);
 /// Splits a mount into options. Fails on an unterminated quote or an unknown option.
 pub(crate) fn split(text: &str) -> Result<Vec<MountOption>> {
     let mut options = Vec::new();
-    for field in fields(text)? {
-        let (name, value) = match field.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (field.as_str(), None),
-        };
+    let fields = csv::parse_options(text)
+        .map_err(|reason| Error::invalid(format!("invalid mount options: {reason}")))?;
+    for (name, value) in fields {
         let name = name.trim().to_ascii_lowercase();
         let name = match name.as_str() {
             "src" => "source",
@@ -114,50 +113,6 @@ pub(crate) fn split(text: &str) -> Result<Vec<MountOption>> {
         options.push((name.into(), value));
     }
     Ok(options)
-}
-
-/// Splits one CSV record (RFC 4180).
-fn fields(text: &str) -> Result<Vec<String>> {
-    let mut fields = Vec::new();
-    let mut rest = text;
-    loop {
-        let (field, after) = match rest.strip_prefix('"') {
-            Some(quoted) => quoted_field(quoted)?,
-            None => {
-                let end = rest.find(',').unwrap_or(rest.len());
-                (rest[..end].to_owned(), &rest[end..])
-            }
-        };
-        fields.push(field);
-        match after.strip_prefix(',') {
-            Some(next) => rest = next,
-            None if after.is_empty() => return Ok(fields),
-            None => {
-                return Err(Error::invalid(format!(
-                    "missing comma before `{after}` in the mount options"
-                )));
-            }
-        }
-    }
-}
-
-fn quoted_field(text: &str) -> Result<(String, &str)> {
-    let mut field = String::new();
-    let mut rest = text;
-    loop {
-        let end = rest
-            .find('"')
-            .ok_or_else(|| Error::invalid("unterminated quote in the mount options"))?;
-        field.push_str(&rest[..end]);
-        rest = &rest[end + 1..];
-        match rest.strip_prefix('"') {
-            Some(after) => {
-                field.push('"');
-                rest = after;
-            }
-            None => return Ok((field, rest)),
-        }
-    }
 }
 
 impl MountOptions {

@@ -3,30 +3,7 @@
 //! As in Go's `path.Clean`, `..` removes the preceding component and stops at the root. Paths are resolved to
 //! files only where they are opened.
 
-/// The shortest equivalent path, or `.` if that is empty.
-pub fn clean(path: &str) -> String {
-    let absolute = path.starts_with('/');
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => match parts.last() {
-                Some(last) if *last != ".." => {
-                    parts.pop();
-                }
-                _ if absolute => {}
-                _ => parts.push(".."),
-            },
-            part => parts.push(part),
-        }
-    }
-    let joined = parts.join("/");
-    match (absolute, joined.is_empty()) {
-        (true, _) => format!("/{joined}"),
-        (false, true) => ".".into(),
-        (false, false) => joined,
-    }
-}
+pub use orc_base::path::clean;
 
 /// Resolves `path` against the directory `base`. The result is absolute and clean.
 pub fn absolute(base: &str, path: &str) -> String {
@@ -57,24 +34,6 @@ pub fn base_name(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn clean_normalizes() {
-        for (path, expected) in [
-            ("", "."),
-            ("/", "/"),
-            ("//", "/"),
-            ("./", "."),
-            ("a/", "a"),
-            ("a//b/./c/..", "a/b"),
-            ("../a", "../a"),
-            ("a/../..", ".."),
-            ("/../a", "/a"),
-            ("/a/..", "/"),
-        ] {
-            assert_eq!(clean(path), expected, "{path}");
-        }
-    }
 
     #[test]
     fn absolute_joins() {

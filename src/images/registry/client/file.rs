@@ -71,7 +71,10 @@ impl RegistryConfig {
     pub fn load(mut self, explicit_path: Option<&Path>, default_path: &Path) -> Result<Self> {
         let path = explicit_path.unwrap_or(default_path);
         let file = match fs::read_limited(path, MAX_FILE_BYTES) {
-            Ok(bytes) => parse(path, crate::credentials::config_file::without_bom(&bytes))?,
+            Ok(bytes) => parse(
+                path,
+                orc_base::text::decode(&path.to_string_lossy(), &bytes)?.as_bytes(),
+            )?,
             Err(error) if explicit_path.is_none() && error.kind() == Kind::NotFound => {
                 RegistriesFile::default()
             }

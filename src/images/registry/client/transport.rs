@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::redirect::Policy;
 use reqwest::{Client, Proxy, Url};
 
 use orc_base::{Error, Kind, Result};
@@ -72,14 +71,10 @@ impl Route {
         let failed =
             |error| Error::internal(format!("set up the HTTP client: {}", root_cause(&error)));
         // One HTTP/1.1 connection per layer is faster than sharing a single HTTP/2 flow-control window.
-        let mut builder = Client::builder()
-            .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")))
-            .redirect(Policy::none())
+        let mut builder = orc_tls::http::client(self.tls.load()?)
             .referer(false)
-            .http1_only()
             .connect_timeout(connect_timeout)
             .pool_idle_timeout(Duration::from_secs(1))
-            .tls_backend_preconfigured(self.tls.load()?)
             .no_proxy();
         if let Some(proxy) = &self.proxy {
             builder = builder.proxy(Proxy::all(proxy.clone()).map_err(failed)?);

@@ -145,20 +145,15 @@ fn read(file: &Path) -> Result<Option<Vec<u8>>> {
     }
 }
 
-/// Strips the UTF-8 byte order mark that some Windows editors write.
-pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
-}
-
 fn parse<T: serde::de::DeserializeOwned + Default>(
     source: impl std::fmt::Display,
     bytes: &[u8],
 ) -> Result<T> {
-    let bytes = without_bom(bytes);
-    if bytes.trim_ascii().is_empty() {
+    let text = orc_base::text::decode(&source.to_string(), bytes)?;
+    if text.trim().is_empty() {
         return Ok(T::default());
     }
-    serde_json::from_slice(bytes).map_err(|error| {
+    serde_json::from_str(&text).map_err(|error| {
         // serde quotes a value of the wrong type, which may be a password.
         let cause = if error.is_data() {
             format!(
@@ -167,7 +162,7 @@ fn parse<T: serde::de::DeserializeOwned + Default>(
                 error.column()
             )
         } else {
-            format!("{error}: use plain UTF-8 JSON, without comments or trailing commas")
+            format!("{error}: use plain JSON, without comments or trailing commas")
         };
         Error::invalid(format!("read {source}: {cause}"))
     })

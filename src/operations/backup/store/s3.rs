@@ -60,14 +60,8 @@ impl Bucket {
         repository: &Repository,
         reporter: Reporter,
     ) -> Result<Self> {
-        let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(orc_tls::client(
-                orc_tls::Trust::Roots(orc_tls::system_roots()),
-                None,
-            ))
-            .http1_only()
-            .redirect(reqwest::redirect::Policy::none())
-            .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")))
+        let trust = orc_tls::Trust::Roots(orc_tls::system_roots());
+        let http = orc_tls::http::client(orc_tls::client(trust, None))
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(REQUEST_TIMEOUT)
             .build()

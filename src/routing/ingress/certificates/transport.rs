@@ -68,14 +68,13 @@ pub(super) fn client(config: &Config) -> Result<reqwest::Client> {
         roots.extend(orc_tls::certificates(pem.as_bytes()).context(|| "acme-ca")?);
     }
     let tls = orc_tls::client(orc_tls::Trust::Roots(roots), None);
-    let mut builder = reqwest::Client::builder();
+    let mut builder = orc_tls::http::client(tls);
     if let Some(proxy) = PROXY.get() {
         builder = builder.proxy(proxy.clone());
     }
     builder
-        .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")))
+        .redirect(reqwest::redirect::Policy::default())
         .timeout(REQUEST_TIMEOUT)
-        .tls_backend_preconfigured(tls)
         .build()
         .map_err(request_error)
 }

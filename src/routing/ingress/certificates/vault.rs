@@ -44,7 +44,7 @@ pub(super) async fn key_text(vault: &dyn Vault, source: &str) -> Result<String> 
 /// Reads an HMAC key. DNS servers use standard Base64 and CAs the URL-safe variant, so both are accepted.
 pub(crate) async fn mac_key(vault: &dyn Vault, source: &str) -> Result<Vec<u8>> {
     let text = key_text(vault, source).await?;
-    let text = String::from_iter(text.trim_start_matches('\u{feff}').split_whitespace())
+    let text = String::from_iter(orc_base::text::decode_lossy(text.as_bytes()).split_whitespace())
         .replace('-', "+")
         .replace('_', "/");
     let key = BASE64_STANDARD_NO_PAD

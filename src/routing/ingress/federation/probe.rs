@@ -49,13 +49,11 @@ async fn probe(address: SocketAddr, credentials: &Credentials) -> Result<Health>
         TOKEN_HEADER,
         HeaderValue::from_str(&credentials.token).map_err(request_error)?,
     );
-    let client = reqwest::Client::builder()
+    let client = orc_tls::http::client(orc_tls::client(orc_tls::Trust::Roots(roots), None))
         .no_proxy()
-        .redirect(reqwest::redirect::Policy::none())
         .resolve(SERVER_NAME, address)
         .timeout(TIMEOUT)
-        .default_headers(headers)
-        .tls_backend_preconfigured(orc_tls::client(orc_tls::Trust::Roots(roots), None));
+        .default_headers(headers);
     let (body, _) = get(
         &client.build().map_err(request_error)?,
         &format!("https://{SERVER_NAME}:{}/", address.port()),

@@ -175,7 +175,7 @@ pub(crate) fn finish(
         && let Value::Text(path) = &mut target.value
         && path.starts_with('/')
     {
-        *path = crate::load::files::clean(path);
+        *path = orc_base::path::rooted(path);
     }
     Ok(())
 }
