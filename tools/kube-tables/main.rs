@@ -58,10 +58,7 @@ fn main() -> Result<()> {
     let lines = messages
         .iter()
         .map(|(name, fields)| format!("{name}{fields}\n"));
-    fs::write(
-        "src/cluster/apiserver/protobuf/messages.txt",
-        lines.collect::<String>(),
-    )?;
+    fs::write("src/cluster/kube/messages.txt", lines.collect::<String>())?;
     let rules = messages.keys().map(|name| merge_rules(&types, name));
     fs::write(
         "src/cluster/kube/schema/lists.txt",

@@ -8,6 +8,7 @@ use crate::kind::ObjectKind;
 use crate::meta;
 use crate::object::Object;
 use crate::objects::FieldValidation;
+use crate::rules;
 use crate::schema;
 use crate::status::{Result, Status};
 
@@ -42,6 +43,14 @@ pub fn validate(kind: &ObjectKind, object: &Object, old: Option<&Object>) -> Res
 pub fn field_errors(kind: &ObjectKind, object: &Object, old: Option<&Object>) -> Causes {
     let mut found = Causes::default();
     meta::validate(kind, object, &mut found);
+    // Most writes change only the status.
+    let has_changed = |old: &Object| {
+        let mut keys = object.as_map().keys().chain(old.as_map().keys());
+        keys.any(|key| rules::is_content(key) && object.at(&[key]) != old.at(&[key]))
+    };
+    if old.is_none_or(has_changed) {
+        rules::check(kind, object, &mut found);
+    }
     (kind.validate)(object, &mut found);
     if let Some(old) = old {
         if !found.is_empty() {

@@ -1,21 +1,18 @@
 //! Normalizes and validates the objects that clients submit, by the Go types of their fields.
 //!
 //! Writes of controllers and of the Swarm API are exempt: they copy templates that were stored under earlier rules, and
-//! a template in another form would start a rollout.
+//! a template in another form would start a rollout. `orc_kube::validation` has the checks that bind them too.
 
 mod normalize;
 mod relations;
-mod rule;
 #[cfg(test)]
 mod tests;
 
-use orc_kube::field::{Causes, Path};
+use orc_kube::field::Causes;
+use orc_kube::rules::{content, descend, rules_of, short_name, visit_content};
 use orc_kube::{Object, ObjectKind, Result, Status};
-use serde_json::Value;
 
 pub(crate) use crate::fields::normalize::normalize;
-use crate::fields::rule::{rules_of, short_name};
-use crate::protobuf::schema::{Cardinality, Type, message};
 
 /// The kinds that are compared with a real kube-apiserver.
 const KINDS: &str = "CSIDriver ClusterRole ClusterRoleBinding ConfigMap CronJob DaemonSet Deployment EndpointSlice \
@@ -24,76 +21,8 @@ const KINDS: &str = "CSIDriver ClusterRole ClusterRoleBinding ConfigMap CronJob 
     ResourceQuota Role RoleBinding RuntimeClass Secret Service ServiceAccount StatefulSet StorageClass \
     ValidatingAdmissionPolicy ValidatingAdmissionPolicyBinding ValidatingWebhookConfiguration";
 
-type Visitor<'a> = &'a mut dyn FnMut(&str, &mut Value, &Path);
-
 pub(crate) fn applies_to(kind: &ObjectKind) -> bool {
     !kind.custom && KINDS.split(' ').any(|name| name == kind.kind)
-}
-
-/// Whether this module covers a top-level field. For most kinds, that is only `spec`.
-fn is_content(key: &str) -> bool {
-    !matches!(key, "apiVersion" | "kind" | "metadata" | "status")
-}
-
-fn content(object: &Object) -> Value {
-    let fields = object.as_map().iter().filter(|(key, _)| is_content(key));
-    fields
-        .map(|(key, value)| (key.clone(), value.clone()))
-        .collect()
-}
-
-/// Visits an object's [`content`], parents first, and returns it.
-fn visit_content(kind: &ObjectKind, object: &Object, visit: Visitor<'_>) -> Value {
-    let group = kind
-        .group
-        .split('.')
-        .find(|part| !part.is_empty())
-        .unwrap_or("core");
-    let mut root = content(object);
-    walk(
-        &format!("{group}.{}.{}", kind.version, kind.kind),
-        &mut root,
-        &Path::new(""),
-        visit,
-    );
-    root
-}
-
-fn walk(name: &str, value: &mut Value, path: &Path, visit: Visitor<'_>) {
-    visit(name, value, path);
-    for field in message(name)
-        .into_iter()
-        .flat_map(|message| message.fields.values())
-    {
-        if let Type::Message(inner) = field.value
-            && field.cardinality != Cardinality::Map
-        {
-            descend(value, field.name.as_slice(), path, &mut |value, path| {
-                walk(inner, value, path, visit);
-            });
-        }
-    }
-}
-
-/// Calls `each` for the objects at `fields`, through any lists.
-fn descend(
-    value: &mut Value,
-    fields: &[&str],
-    path: &Path,
-    each: &mut dyn FnMut(&mut Value, &Path),
-) {
-    match (value, fields) {
-        (Value::Array(items), _) => items
-            .iter_mut()
-            .enumerate()
-            .for_each(|(index, item)| descend(item, fields, &path.index(index), each)),
-        (value @ Value::Object(_), []) => each(value, path),
-        (Value::Object(map), [field, rest @ ..]) => map
-            .get_mut(*field)
-            .into_iter()
-            .for_each(|value| descend(value, rest, &path.child(field), each)),
-        _ => {}
-    }
 }
 
 fn review(kind: &ObjectKind, object: &Object) -> (Causes, Vec<String>) {
@@ -104,7 +33,7 @@ fn review(kind: &ObjectKind, object: &Object) -> (Causes, Vec<String>) {
         if path.to_string().starts_with("spec.volumeClaimTemplates") {
             return;
         }
-        for rule in rules_of(name) {
+        for rule in rules_of(name).filter(|rule| !rule.binds_controllers) {
             descend(value, &rule.parents, path, &mut |parent, path| {
                 rule.check(parent, path, &mut causes);
                 if rule.is_unsupported(parent) {

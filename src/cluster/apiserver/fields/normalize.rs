@@ -2,12 +2,11 @@
 
 use orc_kube::json::{fields, set_default, text};
 use orc_kube::kinds::{POD, default_pull_policy};
+use orc_kube::rules::{
+    content, descend, drop_zero_values, is_content, rules_of, short_name, visit_content,
+};
 use orc_kube::{Object, ObjectKind, resources};
 use serde_json::{Value, json};
-
-use crate::fields::rule::{rules_of, short_name};
-use crate::fields::{content, descend, is_content, visit_content};
-use crate::protobuf::schema::{Cardinality, Field, Type, message};
 
 /// Drops zero values and adds defaults. What means the same as in `old` keeps the form that it has there.
 pub(crate) fn normalize(kind: &ObjectKind, object: &mut Object, old: Option<&Object>) {
@@ -27,14 +26,7 @@ pub(crate) fn normalize(kind: &ObjectKind, object: &mut Object, old: Option<&Obj
 
 fn normal_content(kind: &ObjectKind, object: &Object) -> Value {
     visit_content(kind, object, &mut |name, value, path| {
-        if let (Some(message), Some(map)) = (message(name), value.as_object_mut()) {
-            map.retain(|key, value| {
-                !message
-                    .fields
-                    .values()
-                    .any(|field| field.name == Some(key) && is_omitted(field, value))
-            });
-        }
+        drop_zero_values(name, value);
         for rule in rules_of(name).filter(|rule| rule.name == "default") {
             let default: Value = rule.arguments[0].parse().expect("a default is JSON");
             descend(value, &rule.parents, path, &mut |parent, _| {
@@ -75,18 +67,6 @@ fn normal_content(kind: &ObjectKind, object: &Object) -> Value {
             _ => {}
         }
     })
-}
-
-fn is_omitted(field: &Field, value: &Value) -> bool {
-    match (field.cardinality, field.value) {
-        _ if value.is_null() => true,
-        (Cardinality::List, _) => value.as_array().is_some_and(Vec::is_empty),
-        (Cardinality::Map, _) => value.as_object().is_some_and(serde_json::Map::is_empty),
-        (_, Type::Bytes | Type::Text | Type::Integer | Type::Boolean) => {
-            !field.pointer && (value == "" || value == 0 || value == false)
-        }
-        _ => false,
-    }
 }
 
 /// A pod's own requests default to those of its containers, or else to its limits.

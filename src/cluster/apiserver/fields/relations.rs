@@ -8,7 +8,7 @@ use orc_kube::{ObjectKind, names};
 use serde_json::Value;
 
 use crate::fields::normalize::container_total;
-use crate::protobuf::schema::message;
+use orc_kube::messages::message;
 
 /// Above this number of completions, a Job with a backoff limit per index must limit its failed indexes.
 const MAX_INDEXES: i64 = 100_000;

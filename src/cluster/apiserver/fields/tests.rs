@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::rule::RULES;
+use orc_kube::field::Path;
+use orc_kube::messages::{self, Type, message};
+use orc_kube::rules::{RULES, Rule};
+
 use super::*;
 
 /// Includes inlined fields.
@@ -17,13 +20,9 @@ fn fields_of(name: &'static str) -> Vec<(&'static str, &'static str, Type)> {
 
 #[test]
 fn every_rule_names_a_field_and_runs() {
-    let messages = include_str!("../protobuf/messages.txt")
-        .lines()
-        .filter_map(|line| line.split(' ').next());
     for (name, rules) in RULES.iter() {
         let fields = Vec::from_iter(
-            messages
-                .clone()
+            messages::names()
                 .filter(|full| [*full, short_name(full)].contains(name))
                 .flat_map(fields_of),
         );
@@ -44,7 +43,7 @@ fn every_rule_names_a_field_and_runs() {
 
 #[test]
 fn the_manual_lists_the_unsupported_fields() {
-    let row = |(name, rules): (&&str, &Vec<rule::Rule>)| {
+    let row = |(name, rules): (&&str, &Vec<Rule>)| {
         let fields = Vec::from_iter(
             rules
                 .iter()

@@ -9,8 +9,8 @@ use orc_base::{Context, Error, Result};
 use serde_json::{Map, Value};
 
 use crate::protobuf::scalar;
-use crate::protobuf::schema::{Cardinality, Field, Message, Type, known_message, message_of_kind};
 use crate::protobuf::wire::{FieldReader, MAGIC, WireValue};
+use orc_kube::messages::{Cardinality, Field, Message, Type, known_message, message_of_kind};
 
 /// The maximum message nesting. Kubernetes' own types stay below 20.
 const MAX_DEPTH: usize = 64;

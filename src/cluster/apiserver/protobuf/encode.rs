@@ -7,8 +7,8 @@ use orc_base::{Context, Error, Result};
 use orc_kube::json::text;
 use serde_json::{Value, json};
 
-use crate::protobuf::schema::{Cardinality, Message, Type, known_message, message_of_kind};
 use crate::protobuf::wire::{FieldWriter, MAGIC};
+use orc_kube::messages::{Cardinality, Message, Type, known_message, message_of_kind};
 
 /// Fails with `Unsupported` for a type that is not in the table.
 pub(crate) fn object(object: &Value) -> Result<Vec<u8>> {

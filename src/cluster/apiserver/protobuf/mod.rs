@@ -1,6 +1,6 @@
 //! Converts between Kubernetes' protobuf encoding of built-in types and JSON.
 //!
-//! `kubectl create deployment`, `create token`, `auth can-i` and others send only protobuf. `messages.txt`
+//! `kubectl create deployment`, `create token`, `auth can-i` and others send only protobuf. `orc_kube::messages`
 //! lists the number, name and type of each message field, and `schema` parses it. `wire` has the wire format,
 //! and `scalar` reads messages that are a single value in JSON.
 //!
@@ -11,5 +11,4 @@ pub mod decode;
 pub(crate) mod encode;
 
 mod scalar;
-pub(crate) mod schema;
 mod wire;

@@ -6,9 +6,9 @@ use k8s_openapi::api::admissionregistration::v1 as api;
 use serde_json::{Value, json};
 
 use crate::field::{Causes, Path};
-use crate::json::{has, is_non_empty, items, items_mut, set_default, strings, text as text_of};
+use crate::json::{has, items_mut, set_default, strings, text as text_of};
 use crate::kind::{Column, ObjectKind};
-use crate::kinds::checks::{one_of, required, validate_label_selector};
+use crate::kinds::checks::{required, validate_label_selector};
 use crate::kinds::columns::{AGE, NAME, format_selector, number, or_unset, text, text_column};
 use crate::kinds::plain::{cluster_scoped, plain, with_status};
 use crate::object::Object;
@@ -112,18 +112,8 @@ const fn policy(kind: ObjectKind) -> ObjectKind {
         },
         validate: |policy, causes| {
             let (spec, path) = (policy.get(&["spec"]), Path::new("spec"));
-            one_of(
-                &spec["failurePolicy"],
-                &["Fail", "Ignore"],
-                &path.child("failurePolicy"),
-                causes,
-            );
-            if !is_non_empty(&spec["matchConstraints"], "resourceRules") {
-                causes.required(&path.child("matchConstraints.resourceRules"), "");
-            }
-            validate_match(
+            validate_selectors(
                 &spec["matchConstraints"],
-                "resourceRules",
                 &path.child("matchConstraints"),
                 causes,
             );
@@ -138,21 +128,11 @@ const fn binding(kind: ObjectKind) -> ObjectKind {
         set_defaults: |binding| default_spec(binding, "matchResources"),
         validate: |binding, causes| {
             let (spec, path) = (binding.get(&["spec"]), Path::new("spec"));
-            required(spec, &["policyName"], &path, causes);
-            validate_match(
+            validate_selectors(
                 &spec["matchResources"],
-                "resourceRules",
                 &path.child("matchResources"),
                 causes,
             );
-            let path = path.child("validationActions");
-            if binding.kind().starts_with("Validating") && !is_non_empty(spec, "validationActions")
-            {
-                causes.required(&path, "at least one validation action is required");
-            }
-            for action in items(spec, "validationActions") {
-                one_of(action, &["Audit", "Deny", "Warn"], &path, causes);
-            }
         },
         ..common(kind)
     }
@@ -194,32 +174,9 @@ fn default_webhooks(configuration: &mut Object) {
     }
 }
 
-fn validate_match(matching: &Value, rules: &str, path: &Path, causes: &mut Causes) {
-    one_of(
-        &matching["matchPolicy"],
-        &["Equivalent", "Exact"],
-        &path.child("matchPolicy"),
-        causes,
-    );
+fn validate_selectors(matching: &Value, path: &Path, causes: &mut Causes) {
     for field in ["namespaceSelector", "objectSelector"] {
         validate_label_selector(&matching[field], &path.child(field), causes);
-    }
-    for (index, rule) in items(matching, rules).iter().enumerate() {
-        let path = path.child(rules).index(index);
-        for field in ["apiGroups", "apiVersions", "operations", "resources"] {
-            if !is_non_empty(rule, field) {
-                causes.required(&path.child(field), "");
-            }
-        }
-        for (index, operation) in items(rule, "operations").iter().enumerate() {
-            let known = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
-            one_of(
-                operation,
-                &known,
-                &path.child("operations").index(index),
-                causes,
-            );
-        }
     }
 }
 
@@ -233,30 +190,7 @@ fn validate_webhooks(configuration: &Object, causes: &mut Causes) {
         } else if !names.insert(name) {
             causes.duplicate(&path.child("name"), name);
         }
-        validate_match(webhook, "rules", &path, causes);
-        required(webhook, &["sideEffects"], &path, causes);
-        one_of(
-            &webhook["sideEffects"],
-            &["None", "NoneOnDryRun"],
-            &path.child("sideEffects"),
-            causes,
-        );
-        one_of(
-            &webhook["failurePolicy"],
-            &["Fail", "Ignore"],
-            &path.child("failurePolicy"),
-            causes,
-        );
-        if let Some(seconds) = webhook["timeoutSeconds"]
-            .as_i64()
-            .filter(|seconds| !(1..=30).contains(seconds))
-        {
-            causes.invalid(
-                &path.child("timeoutSeconds"),
-                seconds,
-                "the timeout value must be between 1 and 30 seconds",
-            );
-        }
+        validate_selectors(webhook, &path, causes);
         if !strings(webhook, "admissionReviewVersions")
             .any(|version| matches!(version, "v1" | "v1beta1"))
         {

@@ -8,7 +8,6 @@ use crate::annotation::{Key, or_warn};
 use crate::field::{Causes, Path};
 use crate::json::{has, items, text as text_of};
 use crate::kind::ObjectKind;
-use crate::kinds::checks::{one_of, required};
 use crate::kinds::columns::{AGE, NAME, count_column, text};
 use crate::kinds::plain::with_status;
 use crate::object::Object;
@@ -158,21 +157,8 @@ fn targets_cell(hpa: &Object) -> String {
 
 fn validate(hpa: &Object, causes: &mut Causes) {
     let (spec, path) = (hpa.get(&["spec"]), Path::new("spec"));
-    required(
-        &spec["scaleTargetRef"],
-        &["kind", "name"],
-        &path.child("scaleTargetRef"),
-        causes,
-    );
     let [min, max] =
         ["minReplicas", "maxReplicas"].map(|field| spec[field].as_i64().unwrap_or_default());
-    if min < 1 {
-        causes.invalid(
-            &path.child("minReplicas"),
-            min,
-            "must be greater than or equal to 1",
-        );
-    }
     if max < min {
         causes.invalid(
             &path.child("maxReplicas"),
@@ -182,14 +168,6 @@ fn validate(hpa: &Object, causes: &mut Causes) {
     }
     for (index, metric) in items(spec, "metrics").iter().enumerate() {
         let path = path.child("metrics").index(index);
-        let types = [
-            "ContainerResource",
-            "External",
-            "Object",
-            "Pods",
-            "Resource",
-        ];
-        one_of(&metric["type"], &types, &path.child("type"), causes);
         for (name, field) in [
             ("Resource", "resource"),
             ("ContainerResource", "containerResource"),

@@ -5,7 +5,6 @@ use k8s_openapi::api::certificates::v1 as api;
 use crate::field::Path;
 use crate::json::{is_non_empty, text as text_of};
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::checks::required;
 use crate::kinds::columns::{AGE, NAME, human_duration, or_none, text, text_column, text_field};
 use crate::kinds::plain::{cluster_scoped, with_status};
 use crate::object::Object;
@@ -31,20 +30,6 @@ pub static CERTIFICATE_REQUEST: ObjectKind = ObjectKind {
         text("Condition", |request, _| condition_summary(request).into()),
     ],
     prepare_update: |new, old| new.set(&["spec"], old.get(&["spec"]).clone()),
-    validate: |request, causes| {
-        let (spec, path) = (request.get(&["spec"]), Path::new("spec"));
-        required(spec, &["request", "signerName"], &path, causes);
-        if !is_non_empty(spec, "usages") {
-            causes.required(&path.child("usages"), "");
-        }
-        if let Some(seconds) = spec["expirationSeconds"]
-            .as_i64()
-            .filter(|seconds| *seconds < 600)
-        {
-            let message = "may not specify a duration less than 600 seconds (10 minutes)";
-            causes.invalid(&path.child("expirationSeconds"), seconds, message);
-        }
-    },
     validate_update: |new, old, causes| {
         let path = Path::new("status.conditions");
         if has_condition(new, "Approved") && has_condition(new, "Denied") {

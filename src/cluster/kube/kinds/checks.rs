@@ -3,27 +3,13 @@
 use serde_json::Value;
 
 use crate::field::{Causes, Path};
-use crate::meta;
-use crate::names;
 use crate::object::Object;
 use crate::selector::LabelSelector;
-
-pub(crate) fn validate_non_negative(value: &Value, path: &Path, causes: &mut Causes) {
-    if let Some(number) = value.as_i64().filter(|number| *number < 0) {
-        causes.invalid(path, number, "must be greater than or equal to 0");
-    }
-}
 
 /// Checks that the field, if set, is one of `supported`.
 pub(crate) fn one_of(value: &Value, supported: &[&str], path: &Path, causes: &mut Causes) {
     if let Some(text) = value.as_str().filter(|text| !supported.contains(text)) {
         causes.unsupported(path, text, supported);
-    }
-}
-
-pub(crate) fn validate_port(number: i64, path: &Path, causes: &mut Causes) {
-    if !(1..=65_535).contains(&number) {
-        causes.invalid(path, number, "must be between 1 and 65535, inclusive");
     }
 }
 
@@ -54,11 +40,6 @@ pub(crate) fn validate_workload_selector(object: &Object, causes: &mut Causes) {
     let Some(selector) = parsed else {
         return causes.required(&path, "");
     };
-    meta::validate_labels(
-        object.at(&["spec", "selector", "matchLabels"]),
-        &path.child("matchLabels"),
-        causes,
-    );
     if selector.is_empty() {
         let message = "empty selector is invalid for deployment";
         return causes.invalid(&path, given.cloned().unwrap_or_default(), message);
@@ -84,32 +65,6 @@ pub(crate) fn validate_template_labels(
     }
 }
 
-/// Checks for a non-negative integer or a percentage of at most 100.
-pub(crate) fn validate_int_or_percent(value: Option<&Value>, path: &Path, causes: &mut Causes) {
-    match value {
-        Some(Value::Number(number)) if number.as_i64().is_some_and(|number| number < 0) => {
-            causes.invalid(path, number.clone(), "must be greater than or equal to 0");
-        }
-        Some(Value::String(text)) => {
-            let percent = text
-                .strip_suffix('%')
-                .and_then(|number| number.parse::<u32>().ok());
-            match percent {
-                None => causes.invalid(
-                    path,
-                    text.as_str(),
-                    "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', regex used for validation is '[0-9]+%')",
-                ),
-                Some(percent) if percent > 100 => {
-                    causes.invalid(path, text.as_str(), "must not be greater than 100%");
-                }
-                Some(_) => {}
-            }
-        }
-        _ => {}
-    }
-}
-
 pub(crate) fn validate_ip(text: &str, path: &Path, causes: &mut Causes) {
     if text.parse::<std::net::IpAddr>().is_err() {
         causes.invalid(
@@ -120,24 +75,8 @@ pub(crate) fn validate_ip(text: &str, path: &Path, causes: &mut Causes) {
     }
 }
 
-/// Checks for a valid port number or port name.
-pub(crate) fn validate_port_num_or_name(value: &Value, path: &Path, causes: &mut Causes) {
-    match value {
-        Value::Number(number) => validate_port(number.as_i64().unwrap_or_default(), path, causes),
-        Value::String(name) => {
-            causes.check(path, name, names::port_name(name));
-        }
-        _ => causes.required(path, ""),
-    }
-}
-
 /// Checks an optional label selector.
 pub(crate) fn validate_label_selector(selector: &Value, path: &Path, causes: &mut Causes) {
-    meta::validate_labels(
-        selector.get("matchLabels"),
-        &path.child("matchLabels"),
-        causes,
-    );
     if let Err(error) = LabelSelector::from_json(Some(selector)) {
         causes.invalid(path, selector.clone(), &error.to_string());
     }

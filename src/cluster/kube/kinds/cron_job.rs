@@ -6,14 +6,13 @@ use orc_base::schedule::Schedule;
 use crate::field::{Causes, Path};
 use crate::json::text as text_of;
 use crate::kind::ObjectKind;
-use crate::kinds::checks::one_of;
 use crate::kinds::columns::{
     AGE, NAME, boolean, format_age, format_selector, join_container_field, number, or_none, text,
     text_column, wide,
 };
 use crate::kinds::job::JOB;
 use crate::kinds::plain::with_status;
-use crate::kinds::{pod_defaults, workload};
+use crate::kinds::pod_defaults;
 use crate::object::Object;
 
 const JOB_SPEC: [&str; 3] = ["spec", "jobTemplate", "spec"];
@@ -84,7 +83,7 @@ fn validate(cron: &Object, causes: &mut Causes) {
         );
     }
     match text_of(spec, "schedule") {
-        "" => causes.required(&path.child("schedule"), ""),
+        "" => {}
         schedule if schedule.contains("TZ") => {
             let message = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
             causes.invalid(&path.child("schedule"), schedule, message);
@@ -102,18 +101,6 @@ fn validate(cron: &Object, causes: &mut Causes) {
             &error.to_string(),
         );
     }
-    one_of(
-        &spec["concurrencyPolicy"],
-        &["Allow", "Forbid", "Replace"],
-        &path.child("concurrencyPolicy"),
-        causes,
-    );
-    let counts = [
-        "startingDeadlineSeconds",
-        "successfulJobsHistoryLimit",
-        "failedJobsHistoryLimit",
-    ];
-    workload::validate_counts(cron, &counts, causes);
 
     let (mut job, mut job_causes) = (Object::default(), Causes::default());
     job.set(&["spec"], spec["jobTemplate"]["spec"].clone());

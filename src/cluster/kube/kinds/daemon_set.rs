@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::field::Path;
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::checks::{immutable, one_of, validate_workload_selector};
+use crate::kinds::checks::{immutable, validate_workload_selector};
 use crate::kinds::columns::{AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count_column, or_none, text};
 use crate::kinds::deployment::validate_rolling_update;
 use crate::kinds::workload;
@@ -54,19 +54,12 @@ pub static DAEMON_SET: ObjectKind = ObjectKind {
         );
     },
     validate: |object, causes| {
-        workload::validate_counts(object, &["minReadySeconds", "revisionHistoryLimit"], causes);
         validate_workload_selector(object, causes);
         workload::validate_template(object, &["Always"], causes);
         let path = Path::new("spec").child("updateStrategy");
         let strategy = object
             .at(&["spec", "updateStrategy"])
             .unwrap_or(&Value::Null);
-        one_of(
-            &strategy["type"],
-            &["RollingUpdate", "OnDelete"],
-            &path.child("type"),
-            causes,
-        );
         if strategy["type"] == "RollingUpdate" {
             let is_set =
                 |field: &str| ![json!(0), json!("0%")].contains(&strategy["rollingUpdate"][field]);

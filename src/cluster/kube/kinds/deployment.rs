@@ -5,9 +5,7 @@ use serde_json::{Value, json};
 
 use crate::field::{Causes, Path};
 use crate::kind::{ObjectKind, ScalePaths, Subresource};
-use crate::kinds::checks::{
-    immutable, one_of, validate_int_or_percent, validate_workload_selector,
-};
+use crate::kinds::checks::{immutable, validate_workload_selector};
 use crate::kinds::columns::{
     AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count_column, selector_string, text,
 };
@@ -74,16 +72,6 @@ fn set_defaults(object: &mut Object) {
 
 fn validate(object: &Object, causes: &mut Causes) {
     let spec = Path::new("spec");
-    workload::validate_counts(
-        object,
-        &[
-            "replicas",
-            "minReadySeconds",
-            "revisionHistoryLimit",
-            "progressDeadlineSeconds",
-        ],
-        causes,
-    );
     validate_workload_selector(object, causes);
     workload::validate_template(object, &["Always"], causes);
     let strategy = spec.child("strategy");
@@ -92,12 +80,6 @@ fn validate(object: &Object, causes: &mut Causes) {
             .at(&["spec", "strategy", "type"])
             .unwrap_or(&Value::Null),
         object.at(&["spec", "strategy", "rollingUpdate"]),
-    );
-    one_of(
-        kind,
-        &["Recreate", "RollingUpdate"],
-        &strategy.child("type"),
-        causes,
     );
     let rolling_path = strategy.child("rollingUpdate");
     match (kind.as_str(), rolling) {
@@ -126,19 +108,6 @@ fn validate(object: &Object, causes: &mut Causes) {
 
 /// Validates `maxUnavailable` and `maxSurge`. If both were zero, a rollout could not progress.
 pub(crate) fn validate_rolling_update(rolling: &Value, path: &Path, causes: &mut Causes) {
-    for field in ["maxUnavailable", "maxSurge"] {
-        // A surge may exceed 100%.
-        let is_percentage = |value: &Value| {
-            value
-                .as_str()
-                .and_then(|text| text.strip_suffix('%')?.parse::<u16>().ok())
-                .is_some()
-        };
-        let value = rolling
-            .get(field)
-            .filter(|value| field != "maxSurge" || !is_percentage(value));
-        validate_int_or_percent(value, &path.child(field), causes);
-    }
     let is_zero = |field: &str| rolling[field] == 0 || rolling[field] == "0%";
     if is_zero("maxUnavailable") && is_zero("maxSurge") {
         let message = "may not be 0 when `maxSurge` is 0";

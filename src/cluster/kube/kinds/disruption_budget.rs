@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::field::Path;
 use crate::json::has;
 use crate::kind::ObjectKind;
-use crate::kinds::checks::{one_of, validate_int_or_percent, validate_label_selector};
+use crate::kinds::checks::validate_label_selector;
 use crate::kinds::columns::{AGE, NAME, count_column, text};
 use crate::kinds::plain::with_status;
 use crate::object::Object;
@@ -38,17 +38,7 @@ pub static DISRUPTION_BUDGET: ObjectKind = ObjectKind {
                 "minAvailable and maxUnavailable cannot be both set",
             );
         }
-        for field in ["minAvailable", "maxUnavailable"] {
-            validate_int_or_percent(spec.get(field), &path.child(field), causes);
-        }
         validate_label_selector(&spec["selector"], &path.child("selector"), causes);
-        let field = "unhealthyPodEvictionPolicy";
-        one_of(
-            &spec[field],
-            &["AlwaysAllow", "IfHealthyBudget"],
-            &path.child(field),
-            causes,
-        );
     },
     ..with_status::<api::PodDisruptionBudget>("poddisruptionbudget")
 };

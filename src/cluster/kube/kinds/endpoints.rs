@@ -11,13 +11,10 @@ use serde_json::Value;
 use crate::field::{Causes, Path};
 use crate::json::{items, text as text_of};
 use crate::kind::ObjectKind;
-use crate::kinds::checks::{immutable, one_of, validate_ip, validate_port};
+use crate::kinds::checks::{immutable, validate_ip};
 use crate::kinds::columns::{AGE, NAME, or_unset, text, text_column, truncated_list};
 use crate::names::{self, NameRule};
 use crate::object::Object;
-
-/// The maximum number of endpoints per slice.
-const MAX_ENDPOINTS: usize = 1000;
 
 /// `endpoints`.
 pub static ENDPOINTS: ObjectKind = ObjectKind {
@@ -77,14 +74,6 @@ pub static ENDPOINTS: ObjectKind = ObjectKind {
                     validate_endpoint_ip(text_of(entry, "ip"), &field_path, causes);
                 }
             }
-            for (index, entry) in items(subset, "ports").iter().enumerate() {
-                let field_path = path.child("ports").index(index).child("port");
-                validate_port(
-                    entry["port"].as_i64().unwrap_or_default(),
-                    &field_path,
-                    causes,
-                );
-            }
         }
     },
     ..ObjectKind::BASE
@@ -138,24 +127,11 @@ pub static ENDPOINT_SLICE: ObjectKind = ObjectKind {
 };
 
 fn validate_slice(object: &Object, causes: &mut Causes) {
-    let kinds = ["FQDN", "IPv4", "IPv6"];
-    let path = Path::new("addressType");
     let kind = object.text(&["addressType"]);
-    match kind {
-        "" => causes.required(&path, ""),
-        kind if !kinds.contains(&kind) => causes.unsupported(&path, kind, &kinds),
-        _ => {}
-    }
     let endpoints = object.list(&["endpoints"]);
-    if endpoints.len() > MAX_ENDPOINTS {
-        causes.too_many(&Path::new("endpoints"), endpoints.len(), MAX_ENDPOINTS);
-    }
-    for (index, endpoint) in endpoints.iter().take(MAX_ENDPOINTS).enumerate() {
+    for (index, endpoint) in endpoints.iter().enumerate() {
         let path = Path::new("endpoints").index(index).child("addresses");
         let addresses = items(endpoint, "addresses");
-        if addresses.is_empty() {
-            causes.required(&path, "must contain at least 1 address");
-        }
         for (index, entry) in addresses.iter().enumerate() {
             let (entry, field_path) = (entry.as_str().unwrap_or_default(), path.index(index));
             match (kind, entry.parse::<IpAddr>()) {
@@ -170,22 +146,6 @@ fn validate_slice(object: &Object, causes: &mut Causes) {
                 }
                 _ => validate_endpoint_ip(entry, &field_path, causes),
             }
-        }
-    }
-    for (index, entry) in object.list(&["ports"]).iter().enumerate() {
-        let field_path = Path::new("ports").index(index);
-        let name = text_of(entry, "name");
-        if !name.is_empty() {
-            causes.check(&field_path.child("name"), name, names::label(name));
-        }
-        one_of(
-            &entry["protocol"],
-            &["SCTP", "TCP", "UDP"],
-            &field_path.child("protocol"),
-            causes,
-        );
-        if let Some(number) = entry["port"].as_i64() {
-            validate_port(number, &field_path.child("port"), causes);
         }
     }
 }

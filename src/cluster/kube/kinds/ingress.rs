@@ -6,12 +6,11 @@ use serde_json::{Value, json};
 use crate::field::{Causes, Path};
 use crate::json::{has, is_non_empty, items, text as text_of};
 use crate::kind::{Column, ObjectKind};
-use crate::kinds::checks::{immutable, one_of, required};
+use crate::kinds::checks::immutable;
 use crate::kinds::columns::{
     AGE, NAME, load_balancer_addresses, or_none, text, text_column, truncated_list,
 };
 use crate::kinds::plain::{cluster_scoped, plain, with_status};
-use crate::names;
 use crate::object::Object;
 
 /// `ingresses.networking.k8s.io`.
@@ -68,14 +67,6 @@ pub static INGRESS_CLASS: ObjectKind = ObjectKind {
         }),
         AGE,
     ],
-    validate: |class, causes| {
-        required(
-            class.get(&["spec"]),
-            &["controller"],
-            &Path::new("spec"),
-            causes,
-        );
-    },
     validate_update: |new, old, causes| immutable(new, old, &["spec", "controller"], causes),
     ..cluster_scoped(plain::<api::IngressClass>("ingressclass"))
 };
@@ -96,31 +87,13 @@ fn validate(ingress: &Object, causes: &mut Causes) {
         );
     }
     for (index, rule) in items(spec, "rules").iter().enumerate() {
-        let (host, path) = (text_of(rule, "host"), Path::new("spec.rules").index(index));
-        if !host.is_empty() {
-            causes.check(
-                &path.child("host"),
-                host,
-                names::subdomain(host.strip_prefix("*.").unwrap_or(host)),
-            );
-        }
+        let path = Path::new("spec.rules").index(index);
         for (index, route) in items(&rule["http"], "paths").iter().enumerate() {
             let path = path.child("http.paths").index(index);
-            match text_of(route, "pathType") {
-                "" => causes.required(&path.child("pathType"), "pathType must be specified"),
-                "Exact" | "Prefix" if !text_of(route, "path").starts_with('/') => {
-                    causes.invalid(
-                        &path.child("path"),
-                        text_of(route, "path"),
-                        "must be an absolute path",
-                    );
-                }
-                _ => one_of(
-                    &route["pathType"],
-                    &["Exact", "ImplementationSpecific", "Prefix"],
-                    &path.child("pathType"),
-                    causes,
-                ),
+            let prefix = text_of(route, "path");
+            if matches!(text_of(route, "pathType"), "Exact" | "Prefix") && !prefix.starts_with('/')
+            {
+                causes.invalid(&path.child("path"), prefix, "must be an absolute path");
             }
             validate_backend(&route["backend"], &path.child("backend"), causes);
         }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::field::{Causes, Path};
 use crate::json::{has, is_non_empty, items, items_mut, set_default};
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::checks::{immutable, one_of, validate_template_labels};
+use crate::kinds::checks::{immutable, validate_template_labels};
 use crate::kinds::columns::{AGE, CONTAINERS, IMAGES, NAME, SELECTOR, human_duration, text};
 use crate::kinds::workload;
 use crate::object::Object;
@@ -150,27 +150,10 @@ fn generate_selector(object: &mut Object) {
 }
 
 fn validate(object: &Object, causes: &mut Causes) {
-    workload::validate_counts(
-        object,
-        &[
-            "parallelism",
-            "completions",
-            "activeDeadlineSeconds",
-            "backoffLimit",
-            "ttlSecondsAfterFinished",
-        ],
-        causes,
-    );
     let spec = Path::new("spec");
     let mode = object
         .at(&["spec", "completionMode"])
         .unwrap_or(&Value::Null);
-    one_of(
-        mode,
-        &["NonIndexed", "Indexed"],
-        &spec.child("completionMode"),
-        causes,
-    );
     if mode == "Indexed" {
         match object.number(&["spec", "completions"]) {
             None => {
@@ -227,12 +210,6 @@ fn validate_policies(spec: &Value, path: &Path, causes: &mut Causes) {
     }
     for (index, rule) in items(&spec["podFailurePolicy"], "rules").iter().enumerate() {
         let rule_path = path.child("podFailurePolicy.rules").index(index);
-        one_of(
-            &rule["action"],
-            &["Count", "FailIndex", "FailJob", "Ignore"],
-            &rule_path.child("action"),
-            causes,
-        );
         if rule["action"] == "FailIndex" && !per_index {
             causes.invalid(
                 &rule_path.child("action"),
@@ -240,12 +217,6 @@ fn validate_policies(spec: &Value, path: &Path, causes: &mut Causes) {
                 "requires the backoffLimitPerIndex to be set",
             );
         }
-        one_of(
-            &rule["onExitCodes"]["operator"],
-            &["In", "NotIn"],
-            &rule_path.child("onExitCodes.operator"),
-            causes,
-        );
         if has(rule, "onExitCodes") == is_non_empty(rule, "onPodConditions") {
             causes.invalid(
                 &rule_path,

@@ -100,18 +100,9 @@ fn validate_range(range: &Object, causes: &mut Causes) {
 }
 
 fn validate_quota(quota: &Object, causes: &mut Causes) {
-    const SCOPES: &[&str] = &[
-        "BestEffort",
-        "CrossNamespacePodAffinity",
-        "NotBestEffort",
-        "NotTerminating",
-        "PriorityClass",
-        "Terminating",
-        "VolumeAttributesClass",
-    ];
     const STANDARD: &str = "configmaps cpu ephemeral-storage limits.cpu limits.ephemeral-storage limits.memory memory persistentvolumeclaims pods replicationcontrollers requests.cpu requests.ephemeral-storage requests.memory requests.storage resourcequotas secrets services services.loadbalancers services.nodeports";
     let spec = quota.get(&["spec"]);
-    for (name, amount) in fields(spec, "hard") {
+    for (name, _) in fields(spec, "hard") {
         let path = Path::new("spec.hard").key(name);
         let is_standard =
             STANDARD.split(' ').any(|known| known == name) || name.contains("hugepages-");
@@ -122,20 +113,6 @@ fn validate_quota(quota: &Object, causes: &mut Causes) {
                 "must be a standard resource for quota",
             );
         }
-        if Quantity::from_json(amount).is_some_and(|amount| amount < Quantity::ZERO) {
-            causes.invalid(&path, amount.clone(), "must be greater than or equal to 0");
-        }
-    }
-    for scope in items(spec, "scopes") {
-        one_of(scope, SCOPES, &Path::new("spec.scopes"), causes);
-    }
-    for expression in items(&spec["scopeSelector"], "matchExpressions") {
-        one_of(
-            &expression["scopeName"],
-            SCOPES,
-            &Path::new("spec.scopeSelector.matchExpressions.scopeName"),
-            causes,
-        );
     }
 }
 

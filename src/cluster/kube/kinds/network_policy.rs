@@ -11,7 +11,7 @@ use crate::annotation::Key;
 use crate::field::{Causes, Path};
 use crate::json::{has, is_non_empty, items, items_mut, set_default, strings, text as text_of};
 use crate::kind::ObjectKind;
-use crate::kinds::checks::{one_of, validate_label_selector, validate_port_num_or_name};
+use crate::kinds::checks::validate_label_selector;
 use crate::kinds::columns::{AGE, NAME, or_none, text};
 use crate::kinds::plain::plain;
 use crate::object::Object;
@@ -68,14 +68,6 @@ fn set_defaults(policy: &mut Object) {
 fn validate(policy: &Object, causes: &mut Causes) {
     let (spec, path) = (policy.get(&["spec"]), Path::new("spec"));
     validate_label_selector(&spec["podSelector"], &path.child("podSelector"), causes);
-    for (index, direction) in items(spec, "policyTypes").iter().enumerate() {
-        one_of(
-            direction,
-            &["Ingress", "Egress"],
-            &path.child("policyTypes").index(index),
-            causes,
-        );
-    }
     for (direction, peers) in DIRECTIONS {
         for (index, rule) in items(spec, direction).iter().enumerate() {
             let path = path.child(direction).index(index);
@@ -90,23 +82,12 @@ fn validate(policy: &Object, causes: &mut Causes) {
 }
 
 fn validate_policy_port(port: &Value, path: &Path, causes: &mut Causes) {
-    one_of(
-        &port["protocol"],
-        &["SCTP", "TCP", "UDP"],
-        &path.child("protocol"),
-        causes,
-    );
-    if has(port, "port") {
-        validate_port_num_or_name(&port["port"], &path.child("port"), causes);
-    }
     if let Some(end) = port["endPort"].as_i64() {
         let message = match port["port"].as_i64() {
             None if has(port, "port") => "may not be specified when `port` is non-numeric",
             None => "may not be specified when `port` is not specified",
             Some(start) if end < start => "must be greater than or equal to `port`",
-            Some(_) => {
-                return validate_port_num_or_name(&port["endPort"], &path.child("endPort"), causes);
-            }
+            Some(_) => return,
         };
         causes.invalid(&path.child("endPort"), end, message);
     }

@@ -6,9 +6,7 @@ use serde_json::Value;
 use crate::field::{Causes, Path};
 use crate::json;
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::checks::one_of;
 use crate::kinds::columns::{AGE, NAME, or_none, text, wide};
-use crate::names;
 use crate::object::Object;
 
 const ROLE_LABEL_PREFIX: &str = "node-role.kubernetes.io/";
@@ -114,18 +112,6 @@ fn validate(node: &Object, causes: &mut Causes) {
     for (index, taint) in node.list(&["spec", "taints"]).iter().enumerate() {
         let path = taints.index(index);
         let key = json::text(taint, "key");
-        causes.check(&path.child("key"), key, names::qualified(key));
-        let value = json::text(taint, "value");
-        causes.check(&path.child("value"), value, names::label_value(value));
-        match json::text(taint, "effect") {
-            "" => causes.required(&path.child("effect"), ""),
-            _ => one_of(
-                &taint["effect"],
-                &["NoSchedule", "PreferNoSchedule", "NoExecute"],
-                &path.child("effect"),
-                causes,
-            ),
-        }
         let key_and_effect = (key, json::text(taint, "effect"));
         if seen.contains(&key_and_effect) {
             causes.duplicate(&path, taint.clone());

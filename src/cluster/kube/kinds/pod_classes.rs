@@ -4,10 +4,9 @@ use k8s_openapi::api::{node, scheduling};
 
 use crate::field::Path;
 use crate::kind::ObjectKind;
-use crate::kinds::checks::{immutable, one_of};
+use crate::kinds::checks::immutable;
 use crate::kinds::columns::{AGE, NAME, boolean, count_column, text, text_column};
 use crate::kinds::plain::{cluster_scoped, plain};
-use crate::names;
 
 /// The built-in priority classes, and their values.
 pub const SYSTEM_PRIORITIES: [(&str, i64); 2] = [
@@ -48,13 +47,6 @@ pub static PRIORITY_CLASS: ObjectKind = ObjectKind {
                 "maximum allowed value of a user defined priority is 1000000000",
             );
         }
-        let policies = ["PreemptLowerPriority", "Never"];
-        one_of(
-            class.get(&["preemptionPolicy"]),
-            &policies,
-            &Path::new("preemptionPolicy"),
-            causes,
-        );
     },
     validate_update: |new, old, causes| {
         if new.at(&["value"]) != old.at(&["value"]) {
@@ -69,10 +61,6 @@ pub static PRIORITY_CLASS: ObjectKind = ObjectKind {
 pub static RUNTIME_CLASS: ObjectKind = ObjectKind {
     create_on_update: true,
     columns: &[NAME, text_column!(text, "Handler", ["handler"]), AGE],
-    validate: |class, causes| {
-        let handler = class.text(&["handler"]);
-        causes.check(&Path::new("handler"), handler, names::label(handler));
-    },
     validate_update: |new, old, causes| immutable(new, old, &["handler"], causes),
     ..cluster_scoped(plain::<node::v1::RuntimeClass>("runtimeclass"))
 };

@@ -1,4 +1,4 @@
-//! Validation of `PodSpec`, in pods and in templates.
+//! The relations between the fields of `PodSpec`, in pods and in templates.
 //!
 //! Follows `k8s.io/kubernetes/pkg/apis/core/validation/validation.go`, and expects that `pod_defaults` has
 //! run. Every rule also applies to init and ephemeral containers, so they cannot bypass a check (compare
@@ -11,9 +11,6 @@ use serde_json::Value;
 
 use crate::field::{Causes, Path};
 use crate::json::{fields, has, is_non_empty, items, text};
-use crate::kinds::checks::{
-    one_of, validate_ip, validate_non_negative, validate_port, validate_port_num_or_name,
-};
 use crate::kinds::pod_defaults::{CONTAINER_FIELDS, PROBE_FIELDS};
 use crate::kinds::pod_placement;
 use crate::names;
@@ -26,9 +23,6 @@ const HANDLERS: [&str; 4] = ["exec", "httpGet", "tcpSocket", "grpc"];
 
 pub(crate) fn validate(spec: &Value, path: &Path, causes: &mut Causes) {
     let volumes = validate_volumes(spec, &path.child("volumes"), causes);
-    if items(spec, "containers").is_empty() {
-        causes.required(&path.child("containers"), "");
-    }
     let mut names = BTreeSet::new();
     let mut host_ports = BTreeSet::new();
     for container_field in CONTAINER_FIELDS {
@@ -53,58 +47,12 @@ pub(crate) fn validate(spec: &Value, path: &Path, causes: &mut Causes) {
             );
         }
     }
-    one_of(
-        &spec["restartPolicy"],
-        &["Always", "OnFailure", "Never"],
-        &path.child("restartPolicy"),
-        causes,
-    );
-    one_of(
-        &spec["dnsPolicy"],
-        &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"],
-        &path.child("dnsPolicy"),
-        causes,
-    );
-    validate_non_negative(
-        &spec["terminationGracePeriodSeconds"],
-        &path.child("terminationGracePeriodSeconds"),
-        causes,
-    );
-    if let Some(seconds) = spec["activeDeadlineSeconds"]
-        .as_i64()
-        .filter(|seconds| *seconds < 1)
-    {
-        let message = "must be between 1 and 2147483647, inclusive";
-        causes.invalid(&path.child("activeDeadlineSeconds"), seconds, message);
-    }
-    for (field, check) in [
-        ("nodeName", names::subdomain as fn(&str) -> Vec<String>),
-        ("serviceAccountName", names::subdomain),
-        ("hostname", names::label),
-        ("subdomain", names::label),
-    ] {
-        let name = text(spec, field);
-        if !name.is_empty() {
-            for message in check(name) {
-                causes.invalid(&path.child(field), name, &message);
-            }
-        }
-    }
-    crate::meta::validate_labels(
-        spec.get("nodeSelector"),
-        &path.child("nodeSelector"),
-        causes,
-    );
     validate_security_context(
         &spec["securityContext"],
         &path.child("securityContext"),
         causes,
     );
     pod_placement::validate(spec, path, causes);
-    for (index, server) in items(&spec["dnsConfig"], "nameservers").iter().enumerate() {
-        let at = path.child("dnsConfig.nameservers").index(index);
-        validate_ip(server.as_str().unwrap_or_default(), &at, causes);
-    }
     if spec["dnsPolicy"] == "None" && items(&spec["dnsConfig"], "nameservers").is_empty() {
         let message = "must provide at least one DNS nameserver when `dnsPolicy` is None";
         causes.required(&path.child("dnsConfig").child("nameservers"), message);
@@ -118,11 +66,7 @@ fn validate_container_name<'v>(
     causes: &mut Causes,
 ) {
     let (name, path) = (text(container, "name"), path.child("name"));
-    if name.is_empty() {
-        return causes.required(&path, "");
-    }
-    causes.check(&path, name, names::label(name));
-    if !seen.insert(name) {
+    if !name.is_empty() && !seen.insert(name) {
         causes.duplicate(&path, name);
     }
 }
@@ -135,26 +79,12 @@ fn validate_container(
     causes: &mut Causes,
 ) {
     let image = text(container, "image");
-    if image.is_empty() {
-        causes.required(&path.child("image"), "");
-    } else if redact::image_login(image).is_some() {
+    if redact::image_login(image).is_some() {
         causes.invalid(&path.child("image"), redact::image(image), NO_LOGIN);
     } else if image != image.trim() {
         let message = "must not have leading or trailing whitespace";
         causes.invalid(&path.child("image"), image, message);
     }
-    one_of(
-        &container["imagePullPolicy"],
-        &["Always", "IfNotPresent", "Never"],
-        &path.child("imagePullPolicy"),
-        causes,
-    );
-    one_of(
-        &container["terminationMessagePolicy"],
-        &["File", "FallbackToLogsOnError"],
-        &path.child("terminationMessagePolicy"),
-        causes,
-    );
     validate_env(container, path, causes);
     validate_mounts(container, volumes, &path.child("volumeMounts"), causes);
     validate_resources(&container["resources"], &path.child("resources"), causes);
@@ -208,26 +138,12 @@ fn validate_ports<'v>(
     for (index, entry) in items(container, "ports").iter().enumerate() {
         let at = path.child("ports").index(index);
         let number = entry["containerPort"].as_i64().unwrap_or_default();
-        match number {
-            0 => causes.required(&at.child("containerPort"), ""),
-            number => validate_port(number, &at.child("containerPort"), causes),
-        }
         let name = text(entry, "name");
-        if !name.is_empty() {
-            causes.check(&at.child("name"), name, names::port_name(name));
-            if !names.insert(name) {
-                causes.duplicate(&at.child("name"), name);
-            }
+        if !name.is_empty() && !names.insert(name) {
+            causes.duplicate(&at.child("name"), name);
         }
-        one_of(
-            &entry["protocol"],
-            &["SCTP", "TCP", "UDP"],
-            &at.child("protocol"),
-            causes,
-        );
         let host = entry["hostPort"].as_i64().unwrap_or_default();
         if host != 0 {
-            validate_port(host, &at.child("hostPort"), causes);
             if host_network && host != number {
                 causes.invalid(
                     &at.child("containerPort"),
@@ -247,13 +163,6 @@ fn validate_ports<'v>(
 fn validate_env(container: &Value, path: &Path, causes: &mut Causes) {
     for (index, variable) in items(container, "env").iter().enumerate() {
         let at = path.child("env").index(index);
-        let name = text(variable, "name");
-        match name {
-            "" => causes.required(&at.child("name"), ""),
-            name => {
-                causes.check(&at.child("name"), name, names::env_name(name));
-            }
-        }
         let from = &variable["valueFrom"];
         if !has(variable, "valueFrom") {
             continue;
@@ -278,22 +187,10 @@ fn validate_env(container: &Value, path: &Path, causes: &mut Causes) {
             1 => {}
             _ => causes.invalid(&at, "", "may not have more than one field specified at a time"),
         }
-        for source in ["configMapKeyRef", "secretKeyRef"] {
-            if has(from, source) {
-                validate_key_ref(&from[source], &at.child(source), causes);
-            }
-        }
         let field = text(&from["fieldRef"], "fieldPath");
-        if has(from, "fieldRef") && !is_downward_api_field(field) {
-            let path = at.child("fieldRef").child("fieldPath");
-            match field {
-                "" => causes.required(&path, ""),
-                field => causes.invalid(
-                    &path,
-                    field,
-                    "error converting fieldPath: field label not supported",
-                ),
-            }
+        if !field.is_empty() && !is_downward_api_field(field) {
+            let message = "error converting fieldPath: field label not supported";
+            causes.invalid(&at.child("fieldRef.fieldPath"), field, message);
         }
     }
     for (index, from) in items(container, "envFrom").iter().enumerate() {
@@ -335,45 +232,18 @@ fn is_downward_api_field(field: &str) -> bool {
         || field.starts_with("metadata.annotations['")
 }
 
-fn validate_key_ref(key_ref: &Value, path: &Path, causes: &mut Causes) {
-    for field in ["name", "key"] {
-        if text(key_ref, field).is_empty() {
-            causes.required(&path.child(field), "");
-        }
-    }
-    let key = text(key_ref, "key");
-    if !key.is_empty() {
-        causes.check(&path.child("key"), key, names::config_key(key));
-    }
-}
-
 fn validate_mounts(container: &Value, volumes: &BTreeSet<&str>, path: &Path, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (index, mount) in items(container, "volumeMounts").iter().enumerate() {
         let at = path.index(index);
-        match text(mount, "name") {
-            "" => causes.required(&at.child("name"), ""),
-            name if !volumes.contains(name) => causes.not_found(&at.child("name"), name),
-            _ => {}
+        let (name, mount_path) = (text(mount, "name"), text(mount, "mountPath"));
+        if !name.is_empty() && !volumes.contains(name) {
+            causes.not_found(&at.child("name"), name);
         }
-        match text(mount, "mountPath") {
-            "" => causes.required(&at.child("mountPath"), ""),
-            mount_path if !seen.insert(mount_path) => {
-                causes.invalid(&at.child("mountPath"), mount_path, "must be unique");
-            }
-            _ => {}
-        }
-        for field in ["subPath", "subPathExpr"] {
-            let sub_path = text(mount, field);
-            validate_relative_path(sub_path, &at.child(field), causes);
+        if !mount_path.is_empty() && !seen.insert(mount_path) {
+            causes.invalid(&at.child("mountPath"), mount_path, "must be unique");
         }
         let propagation = at.child("mountPropagation");
-        one_of(
-            &mount["mountPropagation"],
-            &["Bidirectional", "HostToContainer", "None"],
-            &propagation,
-            causes,
-        );
         if mount["mountPropagation"] == "Bidirectional"
             && container["securityContext"]["privileged"] != true
         {
@@ -401,40 +271,12 @@ fn validate_mounts(container: &Value, volumes: &BTreeSet<&str>, path: &Path, cau
     }
 }
 
-/// Checks for a relative path without `..`.
-fn validate_relative_path(path: &str, at: &Path, causes: &mut Causes) {
-    if path.starts_with('/') {
-        causes.invalid(at, path, "must be a relative path");
-    }
-    if path.split('/').any(|part| part == "..") {
-        causes.invalid(at, path, "must not contain '..'");
-    }
-}
-
 fn validate_resources(resources: &Value, path: &Path, causes: &mut Causes) {
     let amount = |value: &Value| {
         value
             .as_str()
             .and_then(|text| text.parse::<Quantity>().ok())
     };
-    for list in ["limits", "requests"] {
-        for (name, value) in fields(resources, list) {
-            let at = path.child(list).key(name);
-            causes.check(&at, name, names::qualified(name));
-            let standard = ["cpu", "memory", "ephemeral-storage"].contains(&name.as_str())
-                || name.starts_with("hugepages-");
-            if !name.contains('/') && !standard {
-                causes.invalid(
-                    &at,
-                    name.as_str(),
-                    "must be a standard resource for containers",
-                );
-            }
-            if amount(value).is_some_and(|amount| amount.nanos() < 0) {
-                causes.invalid(&at, value.clone(), "must be greater than or equal to 0");
-            }
-        }
-    }
     for (name, request) in fields(resources, "requests") {
         let Some(limit) = amount(&resources["limits"][name.as_str()]) else {
             if name.contains('/') && !name.contains("kubernetes.io/") {
@@ -453,18 +295,6 @@ fn validate_resources(resources: &Value, path: &Path, causes: &mut Causes) {
 }
 
 fn validate_security_context(context: &Value, path: &Path, causes: &mut Causes) {
-    for field in ["runAsUser", "runAsGroup", "fsGroup"] {
-        if let Some(id) = context[field]
-            .as_i64()
-            .filter(|id| i32::try_from(*id).is_err() || *id < 0)
-        {
-            causes.invalid(
-                &path.child(field),
-                id,
-                "must be between 0 and 2147483647, inclusive",
-            );
-        }
-    }
     for (index, sysctl) in items(context, "sysctls").iter().enumerate() {
         let name = text(sysctl, "name");
         let is_segment = |part: &str| names::label(&part.replace('_', "-")).is_empty();
@@ -478,29 +308,10 @@ fn validate_security_context(context: &Value, path: &Path, causes: &mut Causes) 
         }
     }
     let seccomp = &context["seccompProfile"];
-    if has(context, "seccompProfile") {
-        let at = path.child("seccompProfile");
-        match text(seccomp, "type") {
-            "" => causes.required(&at.child("type"), ""),
-            // With an empty profile path a container could run unconfined (CVE-2023-2431).
-            "Localhost" if text(seccomp, "localhostProfile").is_empty() => {
-                causes.required(
-                    &at.child("localhostProfile"),
-                    "must be set when seccomp type is Localhost",
-                );
-            }
-            _ => one_of(
-                &seccomp["type"],
-                &["Localhost", "RuntimeDefault", "Unconfined"],
-                &at.child("type"),
-                causes,
-            ),
-        }
-        validate_relative_path(
-            text(seccomp, "localhostProfile"),
-            &at.child("localhostProfile"),
-            causes,
-        );
+    // With an empty profile path a container could run unconfined (CVE-2023-2431).
+    if seccomp["type"] == "Localhost" && text(seccomp, "localhostProfile").is_empty() {
+        let at = path.child("seccompProfile.localhostProfile");
+        causes.required(&at, "must be set when seccomp type is Localhost");
     }
     if context["privileged"] == true && context["allowPrivilegeEscalation"] == false {
         causes.invalid(
@@ -513,15 +324,6 @@ fn validate_security_context(context: &Value, path: &Path, causes: &mut Causes) 
 
 fn validate_probe(name: &str, probe: &Value, path: &Path, causes: &mut Causes) {
     validate_handler(probe, &HANDLERS, path, causes);
-    for field in [
-        "initialDelaySeconds",
-        "timeoutSeconds",
-        "periodSeconds",
-        "successThreshold",
-        "failureThreshold",
-    ] {
-        validate_non_negative(&probe[field], &path.child(field), causes);
-    }
     if name != "readinessProbe"
         && let Some(number) = probe["successThreshold"]
             .as_i64()
@@ -534,7 +336,7 @@ fn validate_probe(name: &str, probe: &Value, path: &Path, causes: &mut Causes) {
 fn validate_handler(handler: &Value, kinds: &[&str], path: &Path, causes: &mut Causes) {
     let found: Vec<&&str> = kinds.iter().filter(|kind| has(handler, kind)).collect();
     match found.as_slice() {
-        [] => return causes.required(path, "must specify a handler type"),
+        [] => causes.required(path, "must specify a handler type"),
         [_] => {}
         [_, second, ..] => {
             causes.forbidden(
@@ -543,26 +345,6 @@ fn validate_handler(handler: &Value, kinds: &[&str], path: &Path, causes: &mut C
             );
         }
     }
-    if has(handler, "exec") && items(&handler["exec"], "command").is_empty() {
-        causes.required(&path.child("exec").child("command"), "");
-    }
-    for kind in ["httpGet", "tcpSocket"] {
-        if has(handler, kind) {
-            validate_port_num_or_name(
-                &handler[kind]["port"],
-                &path.child(kind).child("port"),
-                causes,
-            );
-        }
-    }
-    if has(handler, "httpGet") {
-        one_of(
-            &handler["httpGet"]["scheme"],
-            &["HTTP", "HTTPS"],
-            &path.child("httpGet").child("scheme"),
-            causes,
-        );
-    }
 }
 
 fn validate_volumes<'v>(spec: &'v Value, path: &Path, causes: &mut Causes) -> BTreeSet<&'v str> {
@@ -570,13 +352,8 @@ fn validate_volumes<'v>(spec: &'v Value, path: &Path, causes: &mut Causes) -> BT
     for (index, volume) in items(spec, "volumes").iter().enumerate() {
         let at = path.index(index);
         let name = text(volume, "name");
-        if name.is_empty() {
-            causes.required(&at.child("name"), "");
-        } else {
-            causes.check(&at.child("name"), name, names::label(name));
-            if !names.insert(name) {
-                causes.duplicate(&at.child("name"), name);
-            }
+        if !name.is_empty() && !names.insert(name) {
+            causes.duplicate(&at.child("name"), name);
         }
         let sources: Vec<&String> = volume
             .as_object()
@@ -603,76 +380,6 @@ fn validate_volume_source(volume: &Value, path: &Path, causes: &mut Causes) {
         let at = path.child("image").child("reference");
         causes.invalid(&at, redact::image(image), NO_LOGIN);
     }
-    if has(volume, "hostPath") {
-        let at = path.child("hostPath").child("path");
-        match text(&volume["hostPath"], "path") {
-            "" => causes.required(&at, ""),
-            file_path if file_path.split('/').any(|part| part == "..") => {
-                causes.invalid(&at, file_path, "must not contain '..'");
-            }
-            _ => {}
-        }
-    }
-    let types = [
-        "",
-        "BlockDevice",
-        "CharDevice",
-        "Directory",
-        "DirectoryOrCreate",
-        "File",
-        "FileOrCreate",
-        "Socket",
-    ];
-    one_of(
-        &volume["hostPath"]["type"],
-        &types,
-        &path.child("hostPath.type"),
-        causes,
-    );
-    for (index, source) in items(&volume["projected"], "sources").iter().enumerate() {
-        let seconds = source["serviceAccountToken"]["expirationSeconds"].as_i64();
-        if let Some(seconds) = seconds.filter(|seconds| *seconds < 600) {
-            let at = path
-                .child("projected.sources")
-                .index(index)
-                .child("serviceAccountToken.expirationSeconds");
-            causes.invalid(
-                &at,
-                seconds,
-                "may not specify a duration less than 10 minutes",
-            );
-        }
-    }
-    for (source, name) in [("secret", "secretName"), ("configMap", "name")] {
-        if has(volume, source) {
-            let at = path.child(source);
-            if text(&volume[source], name).is_empty() {
-                causes.required(&at.child(name), "");
-            }
-            for (index, item) in items(&volume[source], "items").iter().enumerate() {
-                let at = at.child("items").index(index);
-                if text(item, "key").is_empty() {
-                    causes.required(&at.child("key"), "");
-                }
-                match text(item, "path") {
-                    "" => causes.required(&at.child("path"), ""),
-                    file_path => validate_relative_path(file_path, &at.child("path"), causes),
-                }
-            }
-            validate_file_mode(
-                &volume[source]["defaultMode"],
-                &at.child("defaultMode"),
-                causes,
-            );
-        }
-    }
-}
-
-fn validate_file_mode(value: &Value, path: &Path, causes: &mut Causes) {
-    if let Some(mode) = value.as_i64().filter(|mode| !(0..=0o777).contains(mode)) {
-        let message = "must be a number between 0 and 0777 (octal), both inclusive";
-        causes.invalid(path, mode, message);
-    }
 }
 
 #[cfg(test)]
@@ -684,6 +391,9 @@ mod tests {
     fn errors(mut spec: Value) -> Vec<String> {
         set_defaults(&mut spec);
         let mut causes = Causes::default();
+        let mut pod = crate::Object::new("v1", "Pod", "default", "a");
+        pod.set(&["spec"], spec.clone());
+        crate::rules::check(&crate::kinds::POD, &pod, &mut causes);
         validate(&spec, &Path::new("spec"), &mut causes);
         causes.into_list().iter().map(ToString::to_string).collect()
     }

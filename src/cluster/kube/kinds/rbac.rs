@@ -113,12 +113,6 @@ fn subjects(binding: &Object, kind: &str) -> String {
 fn validate_rules(role: &Object, causes: &mut Causes) {
     for (index, rule) in role.list(&["rules"]).iter().enumerate() {
         let path = Path::new("rules").index(index);
-        if !is_non_empty(rule, "verbs") {
-            causes.required(
-                &path.child("verbs"),
-                "verbs must contain at least one value",
-            );
-        }
         if is_non_empty(rule, "nonResourceURLs") {
             let mut invalid = |message| {
                 causes.invalid(
@@ -168,59 +162,18 @@ fn default_binding(binding: &mut Object) {
 
 fn validate_binding(binding: &Object, causes: &mut Causes) {
     let namespaced = binding.kind() == "RoleBinding";
-    let mut one_of = |path: Path, value: &str, values: &[&str]| {
-        if !values.contains(&value) {
-            causes.unsupported(&path, value, values);
-        }
-    };
-    let kinds: &[&str] = if namespaced {
-        &["Role", "ClusterRole"]
-    } else {
-        &["ClusterRole"]
-    };
-    one_of(
-        Path::new("roleRef.kind"),
-        binding.text(&["roleRef", "kind"]),
-        kinds,
-    );
-    one_of(
-        Path::new("roleRef.apiGroup"),
-        binding.text(&["roleRef", "apiGroup"]),
-        &[GROUP],
-    );
-    let subjects = binding.list(&["subjects"]).iter().enumerate();
-    let subjects: Vec<_> = subjects
-        .map(|(index, subject)| (Path::new("subjects").index(index), subject))
-        .collect();
-    for (path, subject) in &subjects {
-        let kind = json::text(subject, "kind");
-        let group = if kind == "ServiceAccount" { "" } else { GROUP };
-        one_of(
-            path.child("kind"),
-            kind,
-            &["ServiceAccount", "User", "Group"],
-        );
-        one_of(
-            path.child("apiGroup"),
+    for (index, subject) in binding.list(&["subjects"]).iter().enumerate() {
+        let path = Path::new("subjects").index(index);
+        let is_account = subject["kind"] == "ServiceAccount";
+        let (group, expected) = (
             json::text(subject, "apiGroup"),
-            &[group],
+            if is_account { "" } else { GROUP },
         );
-    }
-    for (path, subject) in &subjects {
-        if !is_non_empty(subject, "name") {
-            causes.required(&path.child("name"), "");
+        if group != expected {
+            causes.unsupported(&path.child("apiGroup"), group, &[expected]);
         }
-        if subject["kind"] == "ServiceAccount" && !namespaced && !is_non_empty(subject, "namespace")
-        {
+        if is_account && !namespaced && !is_non_empty(subject, "namespace") {
             causes.required(&path.child("namespace"), "");
         }
-    }
-    match binding.text(&["roleRef", "name"]) {
-        "" => causes.required(&Path::new("roleRef.name"), ""),
-        name => causes.check(
-            &Path::new("roleRef.name"),
-            name,
-            NameRule::PathSegment.check(name),
-        ),
     }
 }

@@ -51,7 +51,6 @@ pub(super) const REPLICA_SET_BASE: ObjectKind = ObjectKind {
     },
     prepare_create: |object| object.set(&["status"], json!({ "replicas": 0 })),
     validate: |object, causes| {
-        workload::validate_counts(object, &["replicas", "minReadySeconds"], causes);
         validate_workload_selector(object, causes);
         workload::validate_template(object, &["Always"], causes);
     },

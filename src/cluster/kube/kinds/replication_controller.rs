@@ -43,7 +43,6 @@ pub static REPLICATION_CONTROLLER: ObjectKind = ObjectKind {
         }
     },
     validate: |object, causes| {
-        workload::validate_counts(object, &["replicas", "minReadySeconds"], causes);
         let selector = LabelSelector::from_spec_map(object);
         match selector.is_empty() {
             true => causes.required(&Path::new("spec").child("selector"), ""),

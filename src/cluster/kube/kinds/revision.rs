@@ -1,13 +1,10 @@
 //! ControllerRevision: an immutable snapshot of a workload such as a DaemonSet, for rollbacks.
 
 use k8s_openapi::api::apps::v1 as api;
-use serde_json::Value;
 
-use crate::field::{Causes, Path};
 use crate::kind::ObjectKind;
-use crate::kinds::checks::{immutable, validate_non_negative};
+use crate::kinds::checks::immutable;
 use crate::kinds::columns::{AGE, NAME, count_column, or_none, text};
-use crate::object::Object;
 
 /// `controllerrevisions.apps`.
 pub static CONTROLLER_REVISION: ObjectKind = ObjectKind {
@@ -37,15 +34,6 @@ pub static CONTROLLER_REVISION: ObjectKind = ObjectKind {
         AGE,
     ],
     schema: |generator| generator.subschema_for::<api::ControllerRevision>(),
-    validate,
     validate_update: |new, old, causes| immutable(new, old, &["data"], causes),
     ..ObjectKind::BASE
 };
-
-fn validate(object: &Object, causes: &mut Causes) {
-    if object.at(&["data"]).is_none() {
-        causes.required(&Path::new("data"), "data is mandatory");
-    }
-    let revision = object.at(&["revision"]).unwrap_or(&Value::Null);
-    validate_non_negative(revision, &Path::new("revision"), causes);
-}

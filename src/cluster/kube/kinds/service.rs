@@ -11,13 +11,10 @@ use crate::claim::{AllocationRequest, Claim, Pool};
 use crate::field::{Causes, Path};
 use crate::json::{is_non_empty, items, text as text_of};
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::checks::{
-    one_of, validate_ip, validate_non_negative, validate_port, validate_port_num_or_name,
-};
+use crate::kinds::checks::validate_ip;
 use crate::kinds::columns::{
     AGE, MAP_SELECTOR, NAME, load_balancer_addresses, or_none, text, text_field,
 };
-use crate::meta;
 use crate::names::{self, NameRule};
 use crate::object::Object;
 
@@ -337,18 +334,6 @@ fn validate(service: &Object, causes: &mut Causes) {
     let empty = json!({});
     let spec = service.at(&["spec"]).unwrap_or(&empty);
     let kind = text_of(spec, "type");
-    let types = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
-    match kind {
-        "" => causes.required(&path.child("type"), ""),
-        _ => one_of(&spec["type"], &types, &path.child("type"), causes),
-    }
-    meta::validate_labels(spec.get("selector"), &path.child("selector"), causes);
-    one_of(
-        &spec["sessionAffinity"],
-        &["ClientIP", "None"],
-        &path.child("sessionAffinity"),
-        causes,
-    );
     let headless = text_of(spec, "clusterIP") == HEADLESS;
     match kind {
         "ExternalName" => validate_external_name(spec, &path, causes),
@@ -395,19 +380,6 @@ fn validate(service: &Object, causes: &mut Causes) {
             causes.invalid(&path.child(field), value, message);
         }
     }
-    for field in ["externalTrafficPolicy", "internalTrafficPolicy"] {
-        one_of(
-            &spec[field],
-            &["Cluster", "Local"],
-            &path.child(field),
-            causes,
-        );
-    }
-    validate_non_negative(
-        &spec["healthCheckNodePort"],
-        &path.child("healthCheckNodePort"),
-        causes,
-    );
     validate_ports(spec, kind, &path.child("ports"), causes);
 }
 
@@ -438,23 +410,8 @@ fn validate_ports(spec: &Value, kind: &str, path: &Path, causes: &mut Causes) {
             "" if ports.len() > 1 => causes.required(&at.child("name"), ""),
             "" => {}
             name if names.contains(&name) => causes.duplicate(&at.child("name"), name),
-            name => {
-                causes.check(&at.child("name"), name, names::label(name));
-                names.push(name);
-            }
+            name => names.push(name),
         }
-        validate_port(
-            entry["port"].as_i64().unwrap_or_default(),
-            &at.child("port"),
-            causes,
-        );
-        one_of(
-            &entry["protocol"],
-            &["SCTP", "TCP", "UDP"],
-            &at.child("protocol"),
-            causes,
-        );
-        validate_port_num_or_name(&entry["targetPort"], &at.child("targetPort"), causes);
         let number = (&entry["port"], &entry["protocol"]);
         if numbers.contains(&number) {
             let value = json!({ "protocol": entry["protocol"], "port": entry["port"] });

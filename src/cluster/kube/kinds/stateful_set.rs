@@ -6,13 +6,11 @@ use serde_json::{Value, json};
 use crate::field::{Causes, Path};
 use crate::json::{items_mut, set_default};
 use crate::kind::{ObjectKind, Subresource};
-use crate::kinds::checks::{
-    one_of, validate_int_or_percent, validate_non_negative, validate_workload_selector,
-};
+use crate::kinds::checks::validate_workload_selector;
 use crate::kinds::columns::{AGE, CONTAINERS, IMAGES, NAME, text};
 use crate::kinds::replica_set::REPLICA_SET_BASE;
-use crate::kinds::{storage, workload};
-use crate::names::{self, NameRule};
+use crate::kinds::workload;
+use crate::names::NameRule;
 use crate::object::Object;
 
 const RETENTION: &str = "persistentVolumeClaimRetentionPolicy";
@@ -90,65 +88,21 @@ fn set_defaults(set: &mut Object) {
 }
 
 fn validate(set: &Object, causes: &mut Causes) {
-    let field = |path: &[&str]| {
-        (
-            set.at(path).unwrap_or(&Value::Null),
-            Path::new(&path.join(".")),
-        )
-    };
-    workload::validate_counts(set, &["replicas", "minReadySeconds"], causes);
     validate_workload_selector(set, causes);
-    for (path, values) in [
-        (
-            &["spec", "podManagementPolicy"][..],
-            ["OrderedReady", "Parallel"],
-        ),
-        (
-            &["spec", "updateStrategy", "type"],
-            ["OnDelete", "RollingUpdate"],
-        ),
-        (&["spec", RETENTION, "whenDeleted"], ["Retain", "Delete"]),
-        (&["spec", RETENTION, "whenScaled"], ["Retain", "Delete"]),
-    ] {
-        let (value, path) = field(path);
-        one_of(value, &values, &path, causes);
-    }
-    let (start, path) = field(&["spec", "ordinals", "start"]);
-    validate_non_negative(start, &path, causes);
-    let (rolling, path) = field(&["spec", "updateStrategy", "rollingUpdate"]);
-    validate_non_negative(&rolling["partition"], &path.child("partition"), causes);
-    validate_int_or_percent(
-        rolling.get("maxUnavailable"),
-        &path.child("maxUnavailable"),
-        causes,
-    );
+    let rolling = set.get(&["spec", "updateStrategy", "rollingUpdate"]);
     if rolling.is_object() && set.text(&["spec", "updateStrategy", "type"]) == "OnDelete" {
         causes.invalid(
-            &path,
+            &Path::new("spec.updateStrategy.rollingUpdate"),
             rolling.clone(),
             "only allowed for updateStrategy 'RollingUpdate'",
         );
     }
-    let service = set.text(&["spec", "serviceName"]);
-    if !service.is_empty() {
-        causes.check(
-            &Path::new("spec.serviceName"),
-            service,
-            names::label(service),
-        );
-    }
     // Containers may mount the claims, which replace volumes of the same name.
     let mut volumes = set.list(&["spec", "template", "spec", "volumes"]).to_vec();
-    for (index, claim) in set
-        .list(&["spec", "volumeClaimTemplates"])
-        .iter()
-        .enumerate()
-    {
+    for claim in set.list(&["spec", "volumeClaimTemplates"]) {
         let name = &claim["metadata"]["name"];
         volumes.retain(|volume| volume["name"] != *name);
         volumes.push(json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }));
-        let path = Path::new("spec.volumeClaimTemplates").index(index);
-        storage::validate_claim(&claim["spec"], &path.child("spec"), causes);
     }
     let mut with_claims = set.clone();
     with_claims.set(&["spec", "template", "spec", "volumes"], volumes);

@@ -1,12 +1,10 @@
 //! PersistentVolume and PersistentVolumeClaim.
 
 use k8s_openapi::api::core::v1 as api;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::field::{Causes, Path};
-use crate::json::items;
 use crate::kind::{Column, ObjectKind, Subresource};
-use crate::kinds::checks::{immutable, one_of};
+use crate::kinds::checks::immutable;
 use crate::kinds::columns::{AGE, NAME, or_unset, text, text_column, wide};
 use crate::object::Object;
 use crate::volume_keys::{LOCAL_PROVISIONER, NODE_LABEL};
@@ -66,13 +64,6 @@ pub static PERSISTENT_VOLUME: ObjectKind = ObjectKind {
         volume.set_default(&["spec", "volumeMode"], "Filesystem");
     },
     prepare_create: |volume| volume.set(&["status"], json!({ "phase": "Pending" })),
-    validate: |volume, causes| {
-        let spec = volume.at(&["spec"]).unwrap_or(&Value::Null);
-        validate(spec, "/capacity/storage", &Path::new("spec"), causes);
-        let policy = volume.text(&RECLAIM_POLICY).into();
-        let path = Path::new(&RECLAIM_POLICY.join("."));
-        one_of(&policy, &["Delete", "Recycle", "Retain"], &path, causes);
-    },
     validate_update: |new, old, causes| {
         for field in [
             "csi",
@@ -118,10 +109,6 @@ pub static PERSISTENT_VOLUME_CLAIM: ObjectKind = ObjectKind {
     schema: |generator| generator.subschema_for::<api::PersistentVolumeClaim>(),
     set_defaults: |claim| claim.set_default(&["spec", "volumeMode"], "Filesystem"),
     prepare_create: |claim| claim.set(&["status"], json!({ "phase": "Pending" })),
-    validate: |claim, causes| {
-        let spec = claim.at(&["spec"]).unwrap_or(&Value::Null);
-        validate_claim(spec, &Path::new("spec"), causes);
-    },
     validate_update: |new, old, causes| {
         for field in [
             "accessModes",
@@ -154,36 +141,4 @@ fn access_modes(object: &Object, section: &str) -> String {
     let mut short = Vec::from_iter(present.map(|(_, short)| *short));
     short.sort_by_key(|mode| *mode != "RWO");
     short.join(",")
-}
-
-pub(super) fn validate_claim(spec: &Value, path: &Path, causes: &mut Causes) {
-    validate(spec, "/resources/requests/storage", path, causes);
-}
-
-/// `size` is a JSON pointer into `spec`.
-fn validate(spec: &Value, size: &str, path: &Path, causes: &mut Causes) {
-    let modes = items(spec, "accessModes");
-    if modes.is_empty() {
-        causes.required(
-            &path.child("accessModes"),
-            "at least 1 access mode is required",
-        );
-    }
-    for mode in modes {
-        one_of(
-            mode,
-            &ACCESS_MODES.map(|(name, _)| name),
-            &path.child("accessModes"),
-            causes,
-        );
-    }
-    if spec.pointer(size).is_none() {
-        causes.required(&path.child(&size[1..].replace('/', ".")), "");
-    }
-    one_of(
-        &spec["volumeMode"],
-        &["Block", "Filesystem"],
-        &path.child("volumeMode"),
-        causes,
-    );
 }

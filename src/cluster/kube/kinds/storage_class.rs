@@ -2,9 +2,8 @@
 
 use k8s_openapi::api::storage::v1 as api;
 
-use crate::field::Path;
 use crate::kind::ObjectKind;
-use crate::kinds::checks::{immutable, one_of};
+use crate::kinds::checks::immutable;
 use crate::kinds::columns::{AGE, NAME, text, text_column};
 use crate::volume_keys::IS_DEFAULT_CLASS;
 
@@ -37,22 +36,6 @@ pub static STORAGE_CLASS: ObjectKind = ObjectKind {
     set_defaults: |class| {
         class.set_default(&["reclaimPolicy"], "Delete");
         class.set_default(&["volumeBindingMode"], "Immediate");
-    },
-    validate: |class, causes| {
-        if class.text(&["provisioner"]).is_empty() {
-            causes.required(&Path::new("provisioner"), "");
-        }
-        for (field, values) in [
-            ("reclaimPolicy", ["Delete", "Retain"]),
-            ("volumeBindingMode", ["Immediate", "WaitForFirstConsumer"]),
-        ] {
-            one_of(
-                &class.text(&[field]).into(),
-                &values,
-                &Path::new(field),
-                causes,
-            );
-        }
     },
     validate_update: |new, old, causes| {
         for field in [

@@ -1,13 +1,11 @@
 //! Defaulting and validation shared by the kinds with a pod template.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::field::{Causes, Path};
 use crate::json::text;
-use crate::kinds::checks::validate_non_negative;
 use crate::kinds::pod_defaults;
 use crate::kinds::pod_spec;
-use crate::meta;
 use crate::object::Object;
 
 /// Applies the `PodSpec` defaults to the pod template.
@@ -27,11 +25,6 @@ pub(crate) fn default_template(object: &mut Object) {
 /// Validates the pod template. `policies` are the allowed restart policies.
 pub(crate) fn validate_template(object: &Object, policies: &[&str], causes: &mut Causes) {
     let path = Path::new("spec").child("template");
-    meta::validate_labels(
-        object.at(&["spec", "template", "metadata", "labels"]),
-        &path.child("metadata").child("labels"),
-        causes,
-    );
     let empty = json!({});
     let spec = object.at(&["spec", "template", "spec"]).unwrap_or(&empty);
     let path = path.child("spec");
@@ -59,13 +52,5 @@ pub(crate) fn validate_template(object: &Object, policies: &[&str], causes: &mut
             &path.child("activeDeadlineSeconds"),
             "activeDeadlineSeconds in a pod template is not supported",
         );
-    }
-}
-
-/// Checks that these fields of `spec` are not negative.
-pub(crate) fn validate_counts(object: &Object, fields: &[&str], causes: &mut Causes) {
-    for field in fields {
-        let value = object.at(&["spec", field]).unwrap_or(&Value::Null);
-        validate_non_negative(value, &Path::new("spec").child(field), causes);
     }
 }

@@ -38,6 +38,7 @@ pub fn check(spec: &ServiceSpec, others: &[ServiceSpec]) -> Result<()> {
     pod.set(&["spec"], serde_json::to_value(template.spec)?);
     let mut causes = Causes::default();
     (kinds::POD.set_defaults)(&mut pod);
+    orc_kube::rules::check(&kinds::POD, &pod, &mut causes);
     (kinds::POD.validate)(&pod, &mut causes);
     Error::all(
         causes

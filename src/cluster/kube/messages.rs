@@ -1,4 +1,4 @@
-//! The message table, parsed once from `messages.txt`, which `tools/kube-tables` generates.
+//! The Go types of Kubernetes' objects, as protobuf messages. The table is parsed once from `messages.txt`, which `tools/kube-tables` generates.
 //!
 //! Each line is one message: its name, then `number:name:type` for each field. The types are `s` (string),
 //! `i` (integer), `b` (bool), `f` (double), `bytes`, `@name` (another message), and those in `scalar`. `[t]`
@@ -6,23 +6,30 @@
 //! is kept. The name `+` marks a message whose fields are inlined into its parent in JSON.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 use orc_base::{Error, Result};
 
+static TABLE: LazyLock<HashMap<&'static str, Message>> = LazyLock::new(parse_messages);
+
 /// Looks up a message by name, such as `core.v1.Pod`.
-pub(crate) fn message(name: &str) -> Option<&'static Message> {
-    static TABLE: OnceLock<HashMap<&'static str, Message>> = OnceLock::new();
-    TABLE.get_or_init(parse_messages).get(name)
+pub fn message(name: &str) -> Option<&'static Message> {
+    TABLE.get(name)
 }
 
-pub(super) fn known_message(name: &str) -> &'static Message {
+/// The names of all messages.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    TABLE.keys().copied()
+}
+
+/// Looks up a message that a field refers to.
+pub fn known_message(name: &str) -> &'static Message {
     message(name).expect("a test checks that every referenced message exists")
 }
 
 /// Finds `apps.v1.Deployment` for `apps/v1` and `Deployment`. Kinds such as `DeleteOptions` and `Status` belong to
 /// every group.
-pub(super) fn message_of_kind(api_version: &str, kind: &str) -> Result<&'static Message> {
+pub fn message_of_kind(api_version: &str, kind: &str) -> Result<&'static Message> {
     let (group, version) = api_version.split_once('/').unwrap_or(("core", api_version));
     let group = group.split('.').next().unwrap_or_default();
     let found = message(&format!("{group}.{version}.{kind}"))
@@ -36,29 +43,29 @@ pub(super) fn message_of_kind(api_version: &str, kind: &str) -> Result<&'static 
 
 /// The fields of a message, by number.
 #[derive(Debug)]
-pub(crate) struct Message {
-    pub(crate) fields: BTreeMap<u32, Field>,
+pub struct Message {
+    pub fields: BTreeMap<u32, Field>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Field {
+pub struct Field {
     /// The JSON name, or `None` if the field is inlined.
-    pub(crate) name: Option<&'static str>,
-    pub(crate) cardinality: Cardinality,
-    pub(crate) value: Type,
+    pub name: Option<&'static str>,
+    pub cardinality: Cardinality,
+    pub value: Type,
     /// Whether the Go field is a pointer, in which case a zero value is kept.
-    pub(crate) pointer: bool,
+    pub pointer: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cardinality {
+pub enum Cardinality {
     Single,
     List,
     Map,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Type {
+pub enum Type {
     Text,
     Integer,
     Boolean,

@@ -2,23 +2,28 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
+use std::num::NonZeroU16;
 use std::sync::{LazyLock, OnceLock};
 
-use orc_kube::field::{Causes, Path};
-use orc_kube::{Quantity, names};
-use regex::Regex;
+use regex_lite::Regex;
 use serde_json::Value;
 
-pub(super) struct Rule {
+use crate::field::{Causes, Path};
+use crate::{Quantity, names};
+
+pub struct Rule {
     /// The fields between the type and `field`. A list stands for each of its items.
-    pub(super) parents: Vec<&'static str>,
-    pub(super) field: &'static str,
-    pub(super) name: &'static str,
-    pub(super) arguments: Vec<&'static str>,
+    pub parents: Vec<&'static str>,
+    pub field: &'static str,
+    pub name: &'static str,
+    pub arguments: Vec<&'static str>,
+    /// Whether the rule is marked with `!`. The others apply only to what clients submit.
+    pub binds_controllers: bool,
     pattern: OnceLock<Regex>,
 }
 
-pub(super) static RULES: LazyLock<HashMap<&'static str, Vec<Rule>>> = LazyLock::new(|| {
+/// The rules by the name of their type.
+pub static RULES: LazyLock<HashMap<&'static str, Vec<Rule>>> = LazyLock::new(|| {
     let (mut all, mut types) = (HashMap::<_, Vec<_>>::new(), "");
     for line in include_str!("rules.txt").lines() {
         let Some((fields, rules)) = line
@@ -40,14 +45,14 @@ pub(super) static RULES: LazyLock<HashMap<&'static str, Vec<Rule>>> = LazyLock::
 });
 
 /// The rules of a message such as `core.v1.Probe`.
-pub(super) fn rules_of(message: &str) -> impl Iterator<Item = &'static Rule> {
+pub fn rules_of(message: &str) -> impl Iterator<Item = &'static Rule> {
     [message, short_name(message)]
         .into_iter()
         .filter_map(|name| RULES.get(name))
         .flatten()
 }
 
-pub(super) fn short_name(message: &str) -> &str {
+pub fn short_name(message: &str) -> &str {
     message.rsplit('.').next().unwrap_or(message)
 }
 
@@ -61,18 +66,19 @@ impl Rule {
     fn parse(field: &'static str, rule: &'static str) -> Self {
         let (mut parents, mut arguments) = (
             Vec::from_iter(field.split('.')),
-            Vec::from_iter(rule.split(' ')),
+            Vec::from_iter(rule.trim_start_matches('!').split(' ')),
         );
         Self {
             field: parents.pop().unwrap_or(field),
             name: arguments.remove(0),
             parents,
             arguments,
+            binds_controllers: rule.starts_with('!'),
             pattern: OnceLock::new(),
         }
     }
 
-    pub(super) fn is_unsupported(&self, parent: &Value) -> bool {
+    pub fn is_unsupported(&self, parent: &Value) -> bool {
         self.name == "unsupported" && parent.get(self.field).is_some()
     }
 
@@ -95,7 +101,7 @@ impl Rule {
         )
     }
 
-    pub(super) fn check(&self, parent: &Value, path: &Path, causes: &mut Causes) {
+    pub fn check(&self, parent: &Value, path: &Path, causes: &mut Causes) {
         let (value, path) = (&parent[self.field], &path.child(self.field));
         let (is_set, items) = (
             !value.is_null(),
@@ -158,7 +164,7 @@ impl Rule {
     }
 
     /// Checks `immutable`, which only kinds have. With arguments, it applies while their condition holds.
-    pub(super) fn check_update(&self, objects: [&Value; 2], causes: &mut Causes) {
+    pub fn check_update(&self, objects: [&Value; 2], causes: &mut Causes) {
         let [new, old] =
             objects.map(|object| self.parents.iter().fold(object, |value, key| &value[key]));
         if self.name == "immutable"
@@ -176,11 +182,21 @@ impl Rule {
     fn check_scalar(&self, value: &Value, path: &Path, causes: &mut Causes) {
         let text = to_text(value);
         if self.name != "enum" {
-            for error in self.errors(self.name, &text) {
+            let format = match (self.name, value.is_string()) {
+                ("port-or-name", true) => "port-name",
+                ("port-or-name", false) => "port",
+                ("count-or-percent", true) => "percent",
+                ("count-or-percent", false) => "non-negative",
+                (name, _) => name,
+            };
+            for error in self.errors(format, &text) {
                 causes.invalid(path, value.clone(), &error);
             }
-        } else if !self.arguments.contains(&text.as_str()) {
-            causes.unsupported(path, &text, &self.arguments);
+            return;
+        }
+        let supported = Vec::from_iter(self.arguments.iter().map(|value| value.trim_matches('"')));
+        if !supported.contains(&text.as_str()) {
+            causes.unsupported(path, &text, &supported);
         }
     }
 
@@ -195,12 +211,30 @@ impl Rule {
             |is_valid: bool, error: &str| Vec::from_iter((!is_valid).then(|| error.to_owned()));
         let amount = || text.parse::<Quantity>().map_or(1, Quantity::nanos);
         match format {
-            "label" => names::label(text),
+            "config-key" => names::config_key(text),
+            "env-name" => names::env_name(text),
+            "port-name" => names::port_name(text),
+            "port" => unless(
+                text.parse::<NonZeroU16>().is_ok(),
+                "must be between 1 and 65535, inclusive",
+            ),
+            "percent" => match text
+                .strip_suffix('%')
+                .and_then(|number| number.parse::<i64>().ok())
+            {
+                Some(percent @ 0..) => unless(
+                    percent <= self.number(0),
+                    &format!("must not be greater than {}%", self.number(0)),
+                ),
+                _ => unless(false, "must be a number or a percentage, such as 25%"),
+            },
+            "relative" => unless(!text.starts_with('/'), "must be a relative path"),
             "label-value" => names::label_value(text),
             "path-segment" => names::path_segment(text),
             "qualified" => names::qualified(text),
             "qualified-anycase" => names::qualified(&text.to_lowercase()),
-            "subdomain-or-empty" if text.is_empty() => Vec::new(),
+            "label-or-empty" | "subdomain-or-empty" if text.is_empty() => Vec::new(),
+            "label" | "label-or-empty" => names::label(text),
             "subdomain" | "subdomain-or-empty" => names::subdomain(text),
             "subdomain-anycase" => names::subdomain(&text.to_lowercase()),
             "wildcard" => names::subdomain(text.strip_prefix("*.").unwrap_or(text)),
@@ -236,10 +270,11 @@ impl Rule {
                 "must be a domain-prefixed path, such as example.com/name",
             ),
             "resource" if self.arguments.iter().skip(1).any(|extra| *extra == text) => Vec::new(),
-            "resource" if text.contains('/') => names::qualified(text),
+            "resource" if text.contains('/') || text.starts_with("hugepages-") => {
+                names::qualified(text)
+            }
             "resource" => unless(
-                matches!(text, "cpu" | "memory" | "ephemeral-storage")
-                    || text.starts_with("hugepages-"),
+                matches!(text, "cpu" | "memory" | "ephemeral-storage"),
                 "must be a standard resource type or fully qualified",
             ),
             "no-parent" => unless(
