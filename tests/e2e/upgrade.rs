@@ -1,5 +1,7 @@
 //! Tests that this build takes over the data root, containers and cluster of earlier releases.
 
+use std::path::Path;
+
 use orc_compose::record::Record;
 use serde_json::Value;
 
@@ -195,19 +197,32 @@ fn replay_upgrade(lab: &Lab, directory: &str, names: &[&str]) {
     );
 }
 
+/// Replays a transcript in which this build works beside `ORC_PREVIOUS`. Older releases must be refused instead.
+fn replay_from_previous(lab: &Lab, name: &str) {
+    let is_supported = previous_version(lab) >= vec![0, 4, 0];
+    replay_upgrade(
+        lab,
+        "work",
+        &[if is_supported {
+            name
+        } else {
+            "upgrade_refused"
+        }],
+    );
+}
+
 #[test]
 #[ignore = "run `make upgrade`"]
 fn containers_and_cluster_survive_a_live_upgrade() {
     let previous = std::env::var("ORC_PREVIOUS").expect("ORC_PREVIOUS");
     let lab = Lab::new("upgrade-live");
     lab.exec([&previous, "ps"]).ok();
-    lab.import("busybox", "example/busybox:1");
     replay_upgrade(&lab, "shop", &["upgrade"]);
 }
 
 #[test]
 #[ignore = "run `make upgrade`"]
-fn three_managers_are_upgraded_one_by_one_under_load() {
+fn three_managers_are_upgraded_under_load() {
     let lab = Lab::new("upgrade-lab");
     replay_upgrade(&lab, "work", &["cluster/promises/lab", "upgrade_lab"]);
 }
@@ -226,7 +241,7 @@ fn anonymous_volumes_claims_and_duplicate_projects_survive_an_upgrade() {
 #[test]
 #[ignore = "run `make upgrade`"]
 fn nodes_are_added_and_upgraded_over_ssh() {
-    replay_upgrade(&Lab::new("upgrade-ssh"), "work", &["upgrade_ssh"]);
+    replay_from_previous(&Lab::new("upgrade-ssh"), "upgrade_ssh");
 }
 
 #[test]
@@ -288,7 +303,7 @@ fn erofs_layers_are_converted_after_an_upgrade() {
 #[test]
 #[ignore = "run `make upgrade`"]
 fn remote_build_works_with_an_earlier_daemon() {
-    replay_upgrade(&Lab::new("upgrade-build"), "work", &["upgrade_build"]);
+    replay_from_previous(&Lab::new("upgrade-build"), "upgrade_build");
 }
 
 #[test]
@@ -334,6 +349,13 @@ fn newer_format_is_rejected_and_not_modified() {
         "data/compose/history/p.json",
         "format",
         "orc compose -p p history",
+        "Compose history",
+    );
+    // Without the record, `up` would not know that the service has data in another volume.
+    assert_rejected(
+        "data/compose/history/p.json",
+        "format",
+        "sed -i 's|/v]|/w]|' compose.yaml; orc compose -p p up -d",
         "Compose history",
     );
     lab.script("orc ps -q | diff running -; orc swarm leave --force; orc compose -p p down -v");
