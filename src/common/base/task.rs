@@ -1,6 +1,8 @@
 //! Background work that ends with its owner.
 
+use std::any::Any;
 use std::future::Future;
+use std::pin::Pin;
 
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -24,6 +26,11 @@ impl Tasks {
 
     /// Starts work that runs once, or that has its own [`Duty`](crate::duty::Duty). A panic is logged under `name`.
     pub fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(name, Box::pin(work));
+    }
+
+    /// Tokio's task machinery is compiled anew for each type of future.
+    fn spawn_boxed(&self, name: &'static str, work: Pin<Box<dyn Future<Output = ()> + Send>>) {
         let mut set = self.0.lock();
         while set.try_join_next().is_some() {}
         set.spawn(async move {
@@ -42,6 +49,16 @@ impl Tasks {
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
+    let result = blocking_boxed(Box::new(move || Ok(Box::new(work()?)))).await?;
+    Ok(*result
+        .downcast()
+        .expect("the result has the type of the work"))
+}
+
+type Erased = Box<dyn Any + Send>;
+
+/// Tokio's task machinery is compiled anew for each type of closure and result.
+async fn blocking_boxed(work: Box<dyn FnOnce() -> Result<Erased> + Send>) -> Result<Erased> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| {
         Error::internal(format!("internal error (this is a bug in orc): {error}"))
