@@ -28,6 +28,9 @@ CLIENTS = {
 }
 SERVERS = ["vault", "db", "tool", "web"]
 INTERNAL_ROUTE_PORT = 81
+ON_FIRST_NODE = ("neighbour", "stranger", "vault", "lan")
+# The first node's address there.
+LAN_ADDRESS = "fd00:77::1"
 
 
 def promised():
@@ -58,10 +61,9 @@ def addresses(pids):
     return found
 
 
-def targets(pids):
+def targets(pids, nodes):
     """The addresses and ports of each column."""
     services = {item["metadata"]["name"]: item for item in output("kubectl -n bank get services -o json")["items"]}
-    nodes = [item["status"]["addresses"][0]["address"] for item in output("kubectl get nodes -o json")["items"]]
 
     def cluster_ips(name):
         return [(address, services[name]["spec"]["ports"][0]["port"]) for address in services[name]["spec"]["clusterIPs"]]
@@ -75,15 +77,23 @@ def targets(pids):
         "task, by a cluster IP": cluster_ips("side") + cluster_ips("db-published") + cluster_ips("routed"),
         "pod": direct("tool"),
         "pod, by a cluster IP": cluster_ips("tool"),
-        "published port or route": [(node, port) for node in nodes for port in (80, 8080)] + [("10.77.0.1", 8081), ("fd00:77::1", 8081)],
+        "published port or route": [(node, port) for node in nodes for port in (80, 8080)] + [(nodes[0], 8081), (LAN_ADDRESS, 8081)],
     }
+
+
+def has_route(client, address, second_node):
+    """Only the first node is on the LAN, and it is no router."""
+    if client == "lan":
+        return address != second_node
+    return address != LAN_ADDRESS or client in ON_FIRST_NODE
 
 
 def main(mark):
     table, pids = promised(), workloads(mark)
     counts = {name: len(pids[name]) for name in [*CLIENTS.values(), *SERVERS]}
-    assert all(count == (1 if name in ("neighbour", "stranger", "vault", "lan") else 2) for name, count in counts.items()), counts
-    columns = targets(pids)
+    assert all(count == (1 if name in ON_FIRST_NODE else 2) for name, count in counts.items()), counts
+    nodes = [item["status"]["addresses"][0]["address"] for item in output("kubectl get nodes -o json")["items"]]
+    columns = targets(pids, nodes)
     assert table.keys() == CLIENTS.keys() and all(row.keys() == columns.keys() for row in table.values()), table
     for name in SERVERS:
         for pid in pids[name]:
@@ -97,6 +107,7 @@ def main(mark):
                 packets.Probe(f"{row} -> {column}", ip_address(address[0]).version, "TCP", address, "web.test", "yes" if is_open else "dropped")
                 for column, is_open in table[row].items()
                 for address in columns[column]
+                if has_route(client, address[0], nodes[1])
             ]
             for row, client in CLIENTS.items()
             for pid in pids[client]
