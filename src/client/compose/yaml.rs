@@ -404,6 +404,7 @@ fn scalar(
     span: &Span,
     field_path: &FieldPath<'_>,
 ) -> Result<Value> {
+    orc_base::text::check_value(&text).map_err(|error| field_path.error(span, error))?;
     match tag.and_then(Tag::core_suffix) {
         Some("str" | "binary" | "timestamp") => Ok(Value::Text(text)),
         Some(suffix @ ("int" | "float" | "bool" | "null")) => {
@@ -567,11 +568,13 @@ mod tests {
 
     #[test]
     fn errors_include_position() {
+        let stray = orc_base::text::decode("", b"a: |\n  # \xe9\n").unwrap();
         for (text, expected) in [
             (
                 "a: 1\na: 2\n",
                 "t.yaml:2:1: mapping key \"a\" is already defined at line 1",
             ),
+            (&stray, "t.yaml:2:3: a: invalid UTF-8"),
             ("1: x\n", "t.yaml:1:1: non-string key at top level: 1"),
             ("a: {2: x}\n", "t.yaml:1:5: non-string key in a: 2"),
             ("a: &x [*x]\n", "t.yaml:1:8: a[0]: cycle"),

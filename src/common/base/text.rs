@@ -9,6 +9,9 @@ use encoding_rs::UTF_8;
 
 use crate::{Error, Result};
 
+/// Stands for invalid bytes in what looks like a comment. Unlike U+FFFD, this private-use character is in no real file.
+const STRAY: &str = "\u{10fffd}";
+
 /// Decodes UTF-8, or the encoding that a byte order mark names. `name` identifies the file in errors.
 pub fn decode(name: &str, bytes: &[u8]) -> Result<String> {
     let (text, encoding, is_malformed) = UTF_8.decode(bytes);
@@ -31,7 +34,19 @@ pub fn decode(name: &str, bytes: &[u8]) -> Result<String> {
             "{name}:{number}: {problem}: save the file as UTF-8"
         )));
     }
-    Ok(text)
+    Ok(if is_malformed {
+        text.replace(char::REPLACEMENT_CHARACTER, STRAY)
+    } else {
+        text
+    })
+}
+
+/// Fails if a value has invalid bytes that [`decode`] took for a comment, as in a YAML block scalar.
+pub fn check_value(value: &str) -> Result<()> {
+    if value.contains(STRAY) {
+        return Err(Error::invalid("invalid UTF-8: save the file as UTF-8"));
+    }
+    Ok(())
 }
 
 /// Like [`decode`], for a format whose own parser rejects or skips what is invalid, such as PEM.
@@ -43,11 +58,13 @@ pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
 fn before_comment(line: &str) -> &str {
     let mut quote = None;
     let mut previous = ' ';
-    for (at, character) in line.char_indices() {
+    let mut characters = line.char_indices();
+    while let Some((at, character)) = characters.next() {
         match (quote, character) {
+            (Some('"'), '\\') => drop(characters.next()),
             (None, '#') if previous.is_whitespace() => return &line[..at],
             (None, '"' | '\'') if !previous.is_alphanumeric() => quote = Some(character),
-            (Some(open), _) if character == open && previous != '\\' => quote = None,
+            (Some(open), _) if character == open => quote = None,
             _ => {}
         }
         previous = character;
@@ -74,7 +91,10 @@ mod tests {
     #[test]
     fn comments_may_have_stray_bytes() {
         let text = decode("f", b"#\xe9\nA='\xc3\xa9' # \xfc\nB=it's\t# \xfc\n").unwrap();
-        assert_eq!(text, "#\u{fffd}\nA='é' # \u{fffd}\nB=it's\t# \u{fffd}\n");
+        assert_eq!(text.replace(STRAY, "?"), "#?\nA='é' # ?\nB=it's\t# ?\n");
+        decode("f", b"A=\"\\\\\" # \xfc\n").unwrap();
+        assert!(check_value(&text).is_err());
+        check_value(&decode("f", "\u{fffd}".as_bytes()).unwrap()).unwrap();
     }
 
     #[test]

@@ -87,7 +87,8 @@ impl<'a> Parser<'a> {
                 return Err(self.error_at(index + 1, line, &error));
             }
             if let Some(value) = value {
-                self.insert(key, value)?;
+                self.insert(key, value)
+                    .map_err(|error| self.error_at(index + 1, line, &error))?;
             }
         }
         Ok(self.variables)
@@ -173,6 +174,7 @@ impl<'a> Parser<'a> {
     }
 
     fn insert(&mut self, key: &str, value: String) -> Result<()> {
+        orc_base::text::check_value(&value)?;
         self.budget.add_bytes(key.len() + value.len())?;
         self.variables.insert(key.to_owned(), value);
         match self.variables.len() > MAX_VARIABLES {
@@ -347,6 +349,7 @@ mod tests {
 
     #[test]
     fn errors_include_location() {
+        let stray = orc_base::text::decode("", b"A='x\n# \xe9'\n").unwrap();
         for (text, expected) in [
             (
                 "A=1\nINVALID LINE\n",
@@ -354,6 +357,7 @@ mod tests {
             ),
             ("A='x\n", ".env:1:1: unterminated quoted value"),
             ("\n\nlol$wut\n", ".env:3:1: unexpected character '$'"),
+            (&stray, ".env:1:1: invalid UTF-8"),
             ("=1", ".env:1:1: empty variable name"),
             (
                 "A='\n\n'\nB=${X:?no}",

@@ -36,6 +36,7 @@ pub fn read_password(path: &Path) -> Result<String> {
     let password = text::decode(&path.display().to_string(), &bytes)?
         .trim()
         .to_owned();
+    text::check_value(&password).context(|| path.display().to_string())?;
     if password.is_empty() {
         return Err(Error::invalid(format!(
             "the password file {} is empty",

@@ -43,11 +43,8 @@ fn variables(
             )));
         }
         // A `#` inside a line starts no comment in this format.
-        if line.contains(char::REPLACEMENT_CHARACTER) {
-            return Err(Error::invalid(format!(
-                "{file}:{number}: invalid UTF-8: save the file as UTF-8"
-            )));
-        }
+        orc_base::text::check_value(line)
+            .map_err(|error| error.within(format!("{file}:{number}")))?;
         match (value, getenv(name)) {
             (Some(value), _) => variables.push(format!("{name}={value}")),
             (None, Some(value)) => variables.push(format!("{name}={value}")),

@@ -30,6 +30,13 @@ impl Dockerfile {
             return Err(too_large(name, &format!("{MAX_INSTRUCTIONS} instructions")));
         }
         for statement in &split.statements {
+            // The shell ignores a comment at the end of `RUN`.
+            let is_run = statement.keyword().eq_ignore_ascii_case("RUN");
+            let heredocs = statement.heredocs.iter().map(|heredoc| &heredoc.text);
+            let mut values = heredocs.chain((!is_run).then_some(&statement.text));
+            if let Err(error) = values.try_for_each(|value| orc_base::text::check_value(value)) {
+                errors.push(statement.error(error.to_string()));
+            }
             match instructions::parse(statement, split.directives.escape) {
                 Ok(parsed) => builder.add(statement, parsed, &mut errors),
                 Err(found) => errors.extend(found),
@@ -102,6 +109,18 @@ fn decode_text(name: &str, bytes: &[u8]) -> Result<String> {
         return Err(too_large(name, &format!("{MAX_BYTES} bytes")));
     }
     orc_base::text::decode(name, bytes)
+}
+
+#[test]
+fn stray_bytes_are_accepted_only_in_comments() {
+    Dockerfile::parse("f", b"# \xe9\nFROM a\nRUN true # \xe9\n").unwrap();
+    for file in [
+        &b"FROM a\nENV A b # \xe9\n"[..],
+        b"FROM a\nCOPY <<E /f\n# \xe9\nE\n",
+    ] {
+        let error = Dockerfile::parse("f", file).unwrap_err().to_string();
+        assert!(error.starts_with("f:2: invalid UTF-8"), "{error}");
+    }
 }
 
 fn too_large(name: &str, limit: &str) -> Error {
