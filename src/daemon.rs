@@ -29,6 +29,7 @@ mod network_config;
 #[cfg(target_env = "gnu")]
 mod nss;
 mod process;
+mod projects;
 mod references;
 pub(crate) mod rootless;
 pub(crate) mod self_check;
@@ -43,10 +44,10 @@ use std::sync::Arc;
 use orc_base::dirs::Dirs;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Result};
-use orc_docker_api::storage::Storage as _;
+use orc_docker_api::projects::Jobs;
 use orc_engine::Engine;
-use orc_membership::Member;
-use orc_membership::lock;
+use orc_membership::{Member, lock};
+use orc_records::ProjectRecords;
 use rustix::process::Pid;
 use sd_notify::NotifyState;
 use tokio::net::UnixListener;
@@ -203,6 +204,7 @@ async fn serve(
     let references = references::Sources::register(&engine);
     let audit = orc_membership::audit::sink(&manager.api);
     let proxy_endpoints = manager.proxy_endpoints.clone();
+    let job_slot = manager.jobs.clone();
     let member = Member::open(&dirs, &path, engine.clone(), manager).await?;
     check::register(&engine, &member);
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
@@ -211,14 +213,7 @@ async fn serve(
         &dirs,
         engine.clone(),
     ));
-    let ingress = ingress.open(
-        &dirs,
-        &tag,
-        shim_cgroup,
-        engine.clone(),
-        member.clone(),
-        storage.clone(),
-    );
+    let ingress = ingress.open(&dirs, &tag, shim_cgroup, engine.clone(), member.clone());
     // The routes own the member, which owns this lookup.
     let routes = Arc::downgrade(&ingress);
     proxy_endpoints.set(move || {
@@ -230,28 +225,35 @@ async fn serve(
             }
         })
     });
-    references.set(member.clone(), storage.clone(), ingress.clone());
+
     tasks.supervise("heap-trim", memory::trim_when_idle);
     let routes = ingress.clone();
     tasks.supervise("routes", move || routes.clone().run());
-    let (cluster, records) = (member.clone(), storage.clone());
+    let (cluster, locks) = (member.clone(), engine.clone());
     let daemon = Arc::new(orc_records::Daemon {
         host: engine.clone(),
         membership: member.clone(),
         objects: Box::new(move || Box::pin(cluster.clone().cluster_objects())),
-        history: Box::new(move |project| {
-            let records = records.clone();
-            Box::pin(async move { records.history(&project).await })
-        }),
+        lock_project: Box::new(move |project| projects::lock(&locks, project)),
         clock: Arc::new(orc_base::clock::SystemClock),
         data_root: dirs.data().to_owned(),
         socket: path.clone(),
     });
+    references.set(member.clone(), daemon.clone(), ingress.clone());
+    let process = Arc::new(projects::Process {
+        daemon: daemon.clone(),
+        storage: storage.clone(),
+    });
+    let jobs: Arc<dyn Jobs> = Arc::new(orc_projects::Service::new(
+        ProjectRecords::new(&daemon),
+        process,
+    ));
+    job_slot.set(&jobs);
     let sources = Arc::new(orc_source::Service::new(daemon.clone()));
     let deployments = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(sources.clone().run()));
     let keys = sources.clone();
     let backups = orc_backup::Service::new(
-        daemon,
+        daemon.clone(),
         Arc::new(move |project| Box::pin(keys.clone().sops_variable(project))),
     );
     tasks.spawn("backup schedules", backups.clone().run_schedules());
@@ -261,7 +263,7 @@ async fn serve(
         member.clone(),
         ingress.clone(),
         (backups.clone(), sources.clone()),
-        storage.clone(),
+        &daemon,
         alerts,
         &tasks,
     )?;
@@ -295,6 +297,7 @@ async fn serve(
         volume_data: Some(engine.clone()),
         backups: Some(backups),
         sources: Some(sources),
+        jobs: Some(jobs),
         ingress: Some(ingress),
         audit,
         health: Some(health),

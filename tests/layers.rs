@@ -63,7 +63,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("telemetry", &["base", "engine", "host", "net"]),
     ("proxy", &["base", "host", "tls"]),
     ("ingress", &["base", "host", "identity", "proxy", "tls"]),
-    ("docker-api", &["base", "host", "notation"]),
+    ("compose", &["base", "host", "identity", "notation", "tls"]),
+    ("docker-api", &["base", "compose", "host", "notation"]),
     (
         "buildkit",
         &[
@@ -78,7 +79,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "registry",
         ],
     ),
-    ("compose", &["base", "host", "identity", "notation", "tls"]),
     ("store", &["base"]),
     ("kube", &["base", "identity"]),
     ("swarm", &["base", "host", "identity", "kube"]),
@@ -171,6 +171,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "volumes",
         ],
     ),
+    ("records", &["base", "compose", "host", "kube", "swarm-api"]),
     (
         "alerts",
         &[
@@ -179,11 +180,24 @@ const LAYERS: &[(&str, &[&str])] = &[
             "docker-api",
             "host",
             "kube",
+            "records",
             "swarm",
             "tls",
         ],
     ),
-    ("records", &["base", "compose", "host", "kube"]),
+    (
+        "projects",
+        &[
+            "base",
+            "compose",
+            "docker-api",
+            "host",
+            "kube",
+            "notation",
+            "records",
+            "swarm",
+        ],
+    ),
     (
         "source",
         &["base", "compose", "docker-api", "notation", "records"],
@@ -342,6 +356,7 @@ const WITHOUT_SYSTEM_CALLS: &[&str] = &[
     "controllers",
     "kubelet",
     "ingress-controller",
+    "projects",
 ];
 
 fn src_dir() -> PathBuf {
@@ -551,6 +566,49 @@ fn layers_without_system_calls_ban_them_in_clippy() {
                 rules.contains(banned),
                 "{layer}/clippy.toml does not ban {banned}"
             );
+        }
+    }
+}
+
+/// The client gathers inputs and words events. Only the daemon's jobs change a project.
+#[test]
+fn jobs_are_in_no_client_and_neither_read_a_checkout_nor_print() {
+    for (layer, allowed) in LAYERS {
+        assert!(
+            !CLIENT_LAYERS.contains(layer) || !allowed.contains(&"projects"),
+            "{layer} is part of the client, and may not use projects"
+        );
+        for banned in ["terminal", "commands", "apply", "archive", "deploy"] {
+            assert!(
+                *layer != "projects" || !allowed.contains(&banned),
+                "projects may not use {banned}"
+            );
+        }
+    }
+    for file in rust_files(&layer_dir("projects")) {
+        let code = non_test_code(&file);
+        for banned in [
+            "std::fs",
+            "tokio::fs",
+            "orc_base::fs",
+            "std::env",
+            "std::io",
+            "std::process",
+            "tokio::process",
+            "print!",
+            "println!",
+            "dbg!",
+            ".exists()",
+            ".is_dir()",
+            ".is_file()",
+            ".canonicalize()",
+            ".read_dir()",
+            ".read_link()",
+            ".symlink_metadata()",
+            "load::load",
+            "LoadOptions",
+        ] {
+            assert!(!code.contains(banned), "{} uses {banned}", file.display());
         }
     }
 }

@@ -13,9 +13,9 @@ use orc_engine::Engine;
 use orc_host::backup::Backups;
 use orc_host::ingress::LocalIngress;
 use orc_membership::Member;
+use orc_records::{Document, ProjectRecords};
 
 use crate::daemon::self_check;
-use crate::daemon::storage::DiskStorage;
 
 struct Daemon {
     engine: Arc<Engine>,
@@ -28,7 +28,7 @@ pub(super) fn start(
     member: Arc<Member>,
     ingress: Arc<dyn LocalIngress>,
     (backups, git): (Arc<dyn Backups>, Arc<orc_source::Service>),
-    storage: Arc<DiskStorage>,
+    daemon: &Arc<orc_records::Daemon>,
     webhooks: Vec<Webhook>,
     tasks: &Tasks,
 ) -> Result<Arc<dyn Health>> {
@@ -44,7 +44,10 @@ pub(super) fn start(
         git,
         objects: Arc::new(move || member.clone().cluster_objects().boxed()),
     };
-    let projects = Projects::new(storage.history_directory(), storage);
+    let projects = Projects::new(
+        daemon.data_root.join(Document::Record.directory()),
+        ProjectRecords::new(daemon),
+    );
     let receivers = Receivers::start(&sources, projects, webhooks, engine.dirs().data(), tasks)?;
     Ok(Arc::new(Daemon {
         engine,

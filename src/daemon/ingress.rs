@@ -12,7 +12,6 @@ use async_trait::async_trait;
 use clap::Args;
 use orc_base::clock::SystemClock;
 use orc_base::{Context as _, Error, Result, bridge_net, fs};
-use orc_docker_api::storage::Storage;
 use orc_engine::Engine;
 use orc_host::ingress::policies::Delegation;
 use orc_host::ingress::table::ListenerKind;
@@ -139,7 +138,6 @@ impl Settings {
         cgroup: Option<String>,
         engine: Arc<Engine>,
         member: Arc<Member>,
-        storage: Arc<dyn Storage>,
     ) -> Arc<HostIngress> {
         let daemon = Daemon {
             listen: self.listen,
@@ -149,7 +147,6 @@ impl Settings {
             network: bridge_net::is_separate().then(|| super::rootless::network_file(dirs)),
             interceptor: Mutex::new(Interceptor::new(tag)),
             member,
-            storage,
         };
         HostIngress::open(
             dirs,
@@ -170,7 +167,7 @@ struct Daemon {
     network: Option<PathBuf>,
     access_log: PathBuf,
     interceptor: Mutex<Interceptor>,
-    storage: Arc<dyn Storage>,
+
     member: Arc<Member>,
 }
 
@@ -254,7 +251,10 @@ impl HostSystem for Daemon {
     }
 
     async fn lock_project(&self, project: &str) -> Result<Stream<bool>> {
-        self.storage.lock_project(&project.parse()?).await
+        Ok(crate::daemon::projects::lock(
+            &self.engine,
+            &project.parse()?,
+        ))
     }
 
     fn check_port(&self, entry: &ListenerKind) -> Result<()> {

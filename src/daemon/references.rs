@@ -10,11 +10,11 @@ use orc_host::storage::in_use::{ReferenceKind, References};
 use orc_ingress::HostIngress;
 use orc_membership::Member;
 
-use crate::daemon::storage::DiskStorage;
+use crate::daemon::projects;
 
 /// The components that refer to engine objects. Until they are set, everything counts as in use.
 #[derive(Default)]
-pub(super) struct Sources(OnceLock<(Arc<Member>, Arc<DiskStorage>, Arc<HostIngress>)>);
+pub(super) struct Sources(OnceLock<(Arc<Member>, Arc<orc_records::Daemon>, Arc<HostIngress>)>);
 
 impl Sources {
     /// Call this before the node agent starts. The engine holds only a weak reference to the result.
@@ -28,10 +28,10 @@ impl Sources {
     pub(super) fn set(
         &self,
         member: Arc<Member>,
-        storage: Arc<DiskStorage>,
+        daemon: Arc<orc_records::Daemon>,
         ingress: Arc<HostIngress>,
     ) {
-        self.0.get_or_init(|| (member, storage, ingress));
+        self.0.get_or_init(|| (member, daemon, ingress));
     }
 }
 
@@ -39,7 +39,7 @@ async fn read(sources: Weak<Sources>, kind: ReferenceKind) -> Result<References>
     let sources = sources
         .upgrade()
         .and_then(|sources| sources.0.get().cloned());
-    let (member, storage, ingress) =
+    let (member, daemon, ingress) =
         sources.ok_or_else(|| Error::unavailable("the daemon is starting or stopping"))?;
     match kind {
         ReferenceKind::Containers => Ok(References {
@@ -48,7 +48,7 @@ async fn read(sources: Weak<Sources>, kind: ReferenceKind) -> Result<References>
         }),
         ReferenceKind::Data => {
             let mut references = member.references().await?;
-            storage.add_references(&mut references).await?;
+            projects::add_references(&daemon, &mut references).await?;
             Ok(references)
         }
     }

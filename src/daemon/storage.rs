@@ -1,52 +1,26 @@
-//! The daemon's side of [`Storage`]: Compose history and locks, and staging directories.
+//! The daemon's side of [`Storage`]: staging directories, build sessions and partial images.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::TryStreamExt;
 use orc_archive::linux::files::{self, ExtractOptions};
+use orc_archive::pipe::{blocking, tar_stream};
 use orc_base::dirs::Dirs;
-use orc_base::format::Format;
-use orc_base::fs::{self, Durability};
-use orc_base::{Context, Error, Id, Name, Result};
+use orc_base::{Context, Id, Name, Result, fs};
 use orc_buildkit::Mirrors;
-use orc_compose::state::labels::PROJECT;
-use orc_docker_api::storage::{
-    Blobs, MAX_HISTORY_BYTES, MirrorUpdate, SessionEvent, StagingDirectory, Storage,
-};
+use orc_docker_api::storage::{Blobs, MirrorUpdate, SessionEvent, StagingDirectory, Storage};
 use orc_engine::Engine;
-use orc_host::Containers as _;
-use orc_host::container::ContainerFilter;
 use orc_host::image::build_session::BuildSession;
-use orc_host::storage::in_use::References;
 use orc_host::stream::{Bytes, Stream, lease};
 use orc_linux::root::Root;
-use serde_json::Value;
 use tokio_util::io::StreamReader;
-
-use orc_archive::pipe::{blocking, tar_stream};
-
-const HISTORY: Format = Format {
-    name: "Compose history",
-    version: 1,
-};
-const HANDOVER: Format = Format {
-    name: "Compose handover",
-    version: 1,
-};
-/// How long a lock waits for operations that a dead client started, so that a stuck operation cannot block
-/// the project.
-const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct DiskStorage {
     engine: Arc<Engine>,
-    history: PathBuf,
-    handovers: PathBuf,
     staging: PathBuf,
     mirrors: Mirrors,
 }
@@ -57,114 +31,15 @@ impl DiskStorage {
         let staging = dirs.data().join("staging");
         remove(&staging);
         Self {
-            history: dirs.data().join("compose/history"),
-            handovers: dirs.data().join("compose/handover"),
             staging,
             engine,
             mirrors: Mirrors::default(),
         }
     }
-
-    /// Adds the objects used by projects that have a container or are being handed over. A history survives
-    /// `down`, but then holds no references.
-    pub(crate) async fn add_references(&self, references: &mut References) -> Result<()> {
-        let mut projects: BTreeSet<Name> = BTreeSet::new();
-        for container in self
-            .engine
-            .list_containers(&ContainerFilter::everything())
-            .await?
-        {
-            projects.extend(
-                container
-                    .spec
-                    .labels
-                    .get(PROJECT)
-                    .and_then(|name| name.parse::<Name>().ok()),
-            );
-        }
-        for file in fs::list(&self.handovers)? {
-            projects.extend(
-                file.file_stem()
-                    .and_then(|name| name.to_str()?.parse::<Name>().ok()),
-            );
-        }
-        for project in &projects {
-            references.add_history(&self.history(project).await?);
-            references.add_handover(&self.handover(project).await?);
-        }
-        Ok(())
-    }
-
-    pub(crate) fn history_directory(&self) -> PathBuf {
-        self.history.clone()
-    }
-
-    fn history_file(&self, project: &Name) -> PathBuf {
-        self.history.join(format!("{project}.json"))
-    }
 }
 
 #[async_trait]
 impl Storage for DiskStorage {
-    async fn history(&self, project: &Name) -> Result<Value> {
-        let file = self.history_file(project);
-        let read = blocking(move || HISTORY.read::<Value>(&file, MAX_HISTORY_BYTES as u64));
-        Ok(without_version(read.await?.unwrap_or_default()))
-    }
-
-    async fn set_history(&self, project: &Name, history: Value) -> Result<()> {
-        let file = self.history_file(project);
-        fs::create_dir_all(&self.history, 0o700)?;
-        blocking(move || {
-            HISTORY.check_file(&file, MAX_HISTORY_BYTES as u64)?;
-            match without_version(history) {
-                Value::Null => fs::remove_file(&file),
-                Value::Object(history) => HISTORY.write(&file, &history, Durability::Process),
-                _ => Err(Error::invalid("history must be a JSON object or null")),
-            }
-        })
-        .await
-    }
-
-    async fn lock_project(&self, project: &Name) -> Result<Stream<bool>> {
-        let lock = self.engine.project_lock(project.as_str());
-        let busy = lock.try_lock().is_err().then_some(Ok(false));
-        let (engine, project) = (Arc::clone(&self.engine), project.clone());
-        let held = stream::once(async move {
-            let guard = lock.lock_owned().await;
-            let finished = engine.wait_for_project(project.as_str());
-            let _ = tokio::time::timeout(IN_FLIGHT_TIMEOUT, finished).await;
-            lease(true, guard)
-        });
-        Ok(Box::pin(stream::iter(busy).chain(held.flatten())))
-    }
-
-    async fn handover(&self, project: &Name) -> Result<Value> {
-        let file = self.handovers.join(format!("{project}.json"));
-        let read = blocking(move || HANDOVER.read::<Value>(&file, MAX_HISTORY_BYTES as u64));
-        Ok(without_version(read.await?.unwrap_or_default()))
-    }
-
-    async fn set_handover(&self, project: &Name, journal: Value) -> Result<()> {
-        let directory = self.handovers.clone();
-        let file = directory.join(format!("{project}.json"));
-        blocking(move || {
-            fs::create_dir_all(&directory, 0o700)?;
-            HANDOVER.check_file(&file, MAX_HISTORY_BYTES as u64)?;
-            match without_version(journal) {
-                Value::Null => fs::remove_file(&file)?,
-                Value::Object(journal) => HANDOVER.write(&file, &journal, Durability::Synced)?,
-                _ => return Err(Error::invalid("a handover must be a JSON object or null")),
-            }
-            // The directory and its parent may be new.
-            directory
-                .ancestors()
-                .take(3)
-                .try_for_each(fs::sync_directory)
-        })
-        .await
-    }
-
     async fn image_blobs(&self) -> Result<Blobs> {
         let engine = Arc::clone(&self.engine);
         let blobs = blocking(move || Ok(engine.image_store().image_blobs())).await?;
@@ -215,13 +90,6 @@ impl Storage for DiskStorage {
             .context(|| format!("open staging directory {name}"))?;
         Ok(tar_stream(|out| files::send_all(directory.into(), out)))
     }
-}
-
-fn without_version(mut history: Value) -> Value {
-    if let Some(members) = history.as_object_mut() {
-        members.remove("format");
-    }
-    history
 }
 
 struct RemoveOnDrop(PathBuf);

@@ -54,6 +54,23 @@ fn a_full_disk_keeps_stops_and_exit_codes() {
 }
 
 #[test]
+fn a_project_is_stopped_and_removed_on_a_full_disk() {
+    let (lab, disk) = lab_with_disk("full-project");
+    lab.script(&format!(
+        "echo 'services: {{a: {{image: \"{IMAGE}\", command: sleep 1d, init: true, volumes: [d:/d]}}}}
+volumes: {{d: {{}}}}' >compose.yaml
+         orc up -d"
+    ));
+    disk.fill();
+    let states = "orc ps -a --format {{.State}}";
+    assert_eq!(
+        lab.script(&format!("orc compose stop; {states}")),
+        "exited\n"
+    );
+    assert_eq!(lab.script(&format!("orc down; {states}")), "");
+}
+
+#[test]
 fn a_manager_reports_disk_pressure_and_resumes_after_a_full_disk() {
     let (lab, disk) = lab_with_disk("full-store");
     lab.script(

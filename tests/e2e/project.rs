@@ -216,6 +216,7 @@ transcripts! {
     mounts: host, cluster;
     changes: host, cluster;
     adoption: host, cluster;
+    requests: host, cluster;
     hidden_data: host;
     checkouts: cluster;
     inventory: cluster;

@@ -27,6 +27,8 @@ pub(crate) struct Sequence<'s, S> {
     renames: bool,
     has_internal_network: bool,
     pub(crate) has_cluster: bool,
+    /// No service mounts a path, as an editor may not.
+    pub(crate) has_only_volumes: bool,
     /// The top-level `x-orc-backup`.
     pub(crate) backup_settings: Option<String>,
     /// The `protected` of the file's environment, once it has one.
@@ -67,6 +69,7 @@ impl<'s, S: System> Sequence<'s, S> {
             renames: seed.is_multiple_of(2),
             has_internal_network: false,
             has_cluster: true,
+            has_only_volumes: false,
             backup_settings: None,
             protects: None,
             is_protected: false,
@@ -110,7 +113,13 @@ impl<'s, S: System> Sequence<'s, S> {
             Data::Absolute(key),
         ]
         .get(self.below(6))
-        .copied()
+        .map(|data| {
+            if self.has_only_volumes {
+                Data::Volume(key)
+            } else {
+                *data
+            }
+        })
     }
 
     pub(crate) fn add_service(&mut self) {

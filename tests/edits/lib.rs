@@ -3,6 +3,7 @@
 //! The model uses none of orc's code. It says which version of each service runs, and which rows that must see.
 //! No directory may have two writers at any moment, except for the replicas of a scaled service.
 
+mod cluster;
 pub mod data;
 mod generator;
 mod model;
@@ -11,6 +12,7 @@ mod pushes;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+pub use cluster::{ClusterSystem, run_on_cluster};
 pub use generator::run;
 pub use pushes::run_with_pushes;
 
@@ -89,7 +91,7 @@ pub struct Seen {
 }
 
 pub trait System {
-    /// Whether it has real containers and several nodes, which `Run` and `LoseNode` need.
+    /// Whether it has real containers and several nodes. Only then [`run`] uses `Run` and `LoseNode`.
     const IS_LAB: bool;
 
     /// The directory for checkouts and absolute paths.

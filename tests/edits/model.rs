@@ -84,7 +84,8 @@ pub(crate) struct Model {
     /// Renaming a directory does not make it another checkout.
     pub(crate) checkout: u32,
     good: Vec<Services>,
-    has_failed: bool,
+    /// The latest release has failed or was refused, so a rollback returns to the last good one.
+    pub(crate) has_failed: bool,
     homes: BTreeMap<Data, u32>,
     rows: BTreeMap<Store, Vec<u32>>,
 }

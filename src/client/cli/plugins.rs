@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::ArgMatches;
 use orc_base::{Context as _, Error, Result};
 use orc_commands::exit::Outcome;
-use orc_deploy::providers::programs::{PLUGIN_DIRS, is_executable};
+use orc_deploy::programs::{PLUGIN_DIRS, is_executable};
 use orc_docker_api::version::{BUILDX, COMPOSE, equivalent};
 use serde_json::{Value, json};
 

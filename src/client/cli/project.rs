@@ -11,15 +11,14 @@ use orc_compose::load::files::MAX_FILE_BYTES;
 use orc_compose::load::remote::RemoteFetcher;
 use orc_compose::load::{self, LoadOptions, Loaded};
 use orc_compose::model::Project;
+use orc_compose::record::Location;
 use orc_deploy::connection::Connection as _;
-use orc_deploy::deploy::execute::ProjectContext;
-use orc_deploy::deploy::options::{RunOptions, environment};
-use orc_deploy::deploy::record;
+use orc_deploy::context::ProjectContext;
+use orc_deploy::options::{RunOptions, environment};
 use orc_deploy::protection::environment::check_selected;
 use orc_deploy::remote::consent;
 use orc_deploy::remote::fetcher::Fetcher;
-use orc_deploy::target::location::Location;
-use orc_deploy::target::select;
+use orc_deploy::select;
 use orc_terminal::color::Ansi;
 use orc_terminal::progress::{EventOptions, Mode};
 use orc_terminal::{out, status};
@@ -472,7 +471,11 @@ impl ProjectFlags {
         };
         let files = std::mem::take(&mut project.files);
         if !is_certain {
-            let stored = record::read_at(session, &project.name, Location::Host).await?;
+            let stored = session
+                .projects()
+                .await?
+                .record(&project.name, Location::Host)
+                .await?;
             if stored
                 .revisions
                 .last()

@@ -10,9 +10,11 @@ use orc_commands::build::upload;
 use orc_commands::remote::address::Address;
 use orc_commands::remote::endpoint::Endpoint;
 use orc_commands::settings::{self, UserSettings};
+use orc_compose::job::request::ClientSettings;
 use orc_deploy::connection::Connection;
 use orc_deploy::group::Member;
 use orc_docker_api::Client;
+use orc_docker_api::projects::Projects;
 use orc_docker_api::sources::Sources;
 use orc_docker_api::storage::Storage;
 use orc_host::Host;
@@ -41,6 +43,14 @@ impl Session {
             endpoint,
             member: None,
             client: OnceCell::new(),
+        }
+    }
+
+    /// Shares a connection that is open.
+    pub(crate) fn with_client(endpoint: DaemonEndpoint, client: Arc<Client>) -> Self {
+        Self {
+            client: OnceCell::from(client),
+            ..Self::new(endpoint)
         }
     }
 
@@ -120,6 +130,18 @@ impl Connection for Session {
 
     async fn storage(&self) -> Result<Arc<dyn Storage>> {
         Session::storage(self).await
+    }
+
+    async fn projects(&self) -> Result<Arc<dyn Projects>> {
+        Ok(self.client().await?)
+    }
+
+    async fn settings(&self) -> Result<ClientSettings> {
+        Ok(self.client().await?.job_settings())
+    }
+
+    async fn is_remote(&self) -> Result<bool> {
+        Ok(self.client().await?.is_remote())
     }
 
     fn has_operations(&self) -> bool {

@@ -448,7 +448,7 @@ pub(crate) struct Leave {
 impl Leave {
     async fn run(self, session: &Session) -> Outcome {
         if let Err(error) = session.membership().await?.leave(self.force).await {
-            let projects = orc_deploy::target::select::cluster_projects(session)
+            let projects = orc_deploy::select::cluster_projects(session)
                 .await
                 .join(", ");
             if !self.force && !projects.is_empty() {

@@ -4,9 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orc_compose::state::labels;
 use orc_host::Host;
-use orc_host::container::ContainerFilter;
 use orc_host::system::doctor::BlockedPort;
 use orc_terminal::out;
 
@@ -20,29 +18,6 @@ pub async fn warn(host: &dyn Host, container: Option<&str>) -> bool {
     ports.retain(|port| !port.proxy && port.container.as_deref() == container);
     print(&ports);
     !ports.is_empty()
-}
-
-/// Warns about the ports of a Compose project.
-pub async fn warn_project(host: &dyn Host, project: &str) {
-    let mut ports = host.blocked_ports().await.unwrap_or_default();
-    if ports.is_empty() {
-        return;
-    }
-    let filter = ContainerFilter::labelled(labels::PROJECT, project);
-    let containers = host.list_containers(&filter).await.unwrap_or_default();
-    ports.retain(|port| {
-        containers
-            .iter()
-            .any(|container| port.container.as_ref() == Some(&container.id))
-    });
-    print(&ports);
-}
-
-/// Warns about the ports of routes.
-pub async fn warn_routes(host: &dyn Host) {
-    let mut ports = host.blocked_ports().await.unwrap_or_default();
-    ports.retain(|port| port.proxy);
-    print(&ports);
 }
 
 fn print(ports: &[BlockedPort]) {

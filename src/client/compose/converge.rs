@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, VecDeque};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::FuturesUnordered;
-use orc_base::failpoint::failpoint;
+use orc_base::failpoint::job_failpoint;
 use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::container::stop::StopOptions;
@@ -29,6 +29,7 @@ use orc_host::container::{ContainerSpec, RemoveOptions};
 use orc_host::image::Progress;
 use orc_host::image::build::{BuildEvent, BuildRequest};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::converge::update_monitor::{StepOutcome, UpdateMonitor};
 use crate::converge::wait::ContainerEvents;
@@ -50,7 +51,7 @@ pub(crate) const SKIPPED: &str = "Skipped";
 pub(crate) const NOT_REPLACED: &str = "Not replaced";
 
 /// A progress event for one step.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationEvent {
     /// The step's ID in the plan.
     pub id: usize,
@@ -73,7 +74,7 @@ impl Operation {
 }
 
 /// The kind of a progress event.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// The step has started.
     Started,
@@ -253,7 +254,7 @@ async fn run_graph(
                 continue;
             }
             StepOutcome::Done => {
-                failpoint("compose", operation.action.verb());
+                job_failpoint("compose", operation.action.verb());
                 succeeded[id] = true;
                 step(operation).emit(operation.action.progress_labels().1, Phase::Done);
             }

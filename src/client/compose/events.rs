@@ -6,6 +6,7 @@ use std::fmt;
 use orc_base::units::format_bytes_finely;
 use orc_host::image::Progress;
 use orc_host::ingress::replacement::final_name;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 pub(crate) const IN_USE: &str = "Resource is still in use";
@@ -18,7 +19,7 @@ const LAYER_DONE: [&str; 5] = [
     "Layer already exists",
 ];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Status {
     #[default]
     Working,
@@ -28,7 +29,7 @@ pub enum Status {
 }
 
 /// One line of Compose's progress output.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ResourceEvent {
     /// Such as `Container demo-web-1`.
     pub id: String,

@@ -10,6 +10,7 @@ pub mod events;
 pub mod grants;
 pub mod graph;
 pub mod image_build;
+pub mod job;
 pub mod key_files;
 pub mod lint;
 pub mod load;

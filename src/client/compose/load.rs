@@ -27,7 +27,7 @@ pub mod remote;
 pub(crate) mod remote_access;
 pub(crate) mod remote_sources;
 pub mod seccomp;
-pub(crate) mod select;
+mod select;
 pub mod sops;
 pub(crate) mod support;
 pub(crate) mod typed;
@@ -45,6 +45,7 @@ use crate::load::discover::{DiscoveryOptions, ProjectLocation};
 use crate::load::effective::effective;
 use crate::load::environments::{Definitions, Selected};
 use crate::load::files::{Files, LocalFiles};
+
 pub use crate::load::interpolate::UNSET_VARIABLE;
 use crate::load::normalize::normalize;
 use crate::load::reader::Reader;
@@ -264,7 +265,7 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
         ),
     };
     let lenient = options.no_interpolate || options.no_normalize;
-    let mut project = typed::project(&tree, &selection, lenient)?;
+    let mut project = typed::project(&tree, &selection.disabled, lenient)?;
     let services = project.services.values_mut();
     for service in services.chain(project.disabled.values_mut()) {
         service.legacy_names = options.compatibility;
@@ -286,6 +287,7 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
         }
     }
     project.relative_binds = std::mem::take(&mut reader.relative_binds);
+    project.has_default_platform = !options.stack_syntax;
     project.tree = written;
     project.name = name;
     project.working_dir = location.directory;

@@ -8,6 +8,7 @@ mod deserialize;
 pub mod develop;
 pub mod environment;
 pub mod outdated;
+pub mod paths;
 pub mod protection;
 pub mod provider;
 pub mod resources;
@@ -19,8 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result, spelling};
+use serde::{Deserialize, Serialize};
 
 use crate::model::environment::Environment;
+use crate::model::paths::Paths;
 use crate::model::provider::{Model, ProviderOutputs};
 use crate::model::resources::{FileSource, Network, Volume};
 use crate::model::service::{Condition, Service};
@@ -69,6 +72,10 @@ pub struct Project {
     pub undecrypted: Option<Error>,
     /// Remote files were not decrypted, because `LoadOptions::sops_consent` does not cover them.
     pub needs_sops_consent: bool,
+    /// What the client has found at the project's paths. Empty after loading.
+    pub paths: Paths,
+    /// Whether `DOCKER_DEFAULT_PLATFORM` is the `platform` of its services.
+    pub(crate) has_default_platform: bool,
     pub(crate) tree: Node,
     /// Whether the tree has been interpolated, so that any `$` in it is literal.
     pub(crate) interpolated: bool,
@@ -90,7 +97,7 @@ pub struct RemoteInfo {
 }
 
 /// A problem found at load time and reported when the affected object is created.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     pub subject: Subject,
     /// The message, including its location in the file.
@@ -101,7 +108,7 @@ pub struct Finding {
 }
 
 /// The object that a [`Finding`] refers to, by its key in the Compose file.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
     Service(String),
     /// Affects the services attached to this network.
@@ -112,7 +119,7 @@ pub enum Subject {
 }
 
 /// The effect of a [`Finding`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Severity {
     /// A warning is printed.
     Warning,
@@ -138,6 +145,12 @@ impl Project {
             relative_binds: Vec::new().into(),
         };
         resolver.resolve(&path.to_string_lossy()).into()
+    }
+
+    /// Whether any service has a provider or a model.
+    pub fn has_providers(&self) -> bool {
+        let mut all = self.services.values().chain(self.disabled.values());
+        all.any(|service| service.provider.is_some() || !service.models.is_empty())
     }
 
     /// The platform of services that do not set one.

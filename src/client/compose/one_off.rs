@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use orc_base::{Error, Result};
 use orc_host::container::{ContainerSpec, Mount, RestartPolicy};
 use orc_host::network::{EndpointSpec, PortBinding};
+use serde::{Deserialize, Serialize};
 
 use crate::load::budget::Budget;
 use crate::load::dotenv::{self, Grammar};
@@ -19,7 +20,7 @@ use crate::state::observe::Observed;
 use crate::yaml::source::Source;
 
 /// Options of `run`.
-#[derive(Debug, Clone, PartialEq, Default)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct RunOptions {
     /// Overrides the service's command, unless empty.
     pub command: Vec<String>,
@@ -259,4 +260,12 @@ pub(crate) fn apply_options(spec: &mut ContainerSpec, service: &Service, options
     spec.stdin_once = options.interactive;
     spec.auto_remove = options.remove;
     spec.restart = RestartPolicy::No;
+}
+
+/// The same as [`OneOff::hooks`], for a container that exists.
+pub fn hooks(project: &Project, service: &str, container: &str) -> Result<Plan> {
+    let service = project
+        .service(service)
+        .ok_or_else(|| project.no_such_service(service))?;
+    Ok(hooks::plan_for_one_off(project, service, container))
 }

@@ -7,18 +7,21 @@
 mod anonymous_volumes;
 mod builds;
 pub(crate) mod claims;
+pub mod client_steps;
 pub mod cluster_action;
 pub(crate) mod compare;
 pub(crate) mod decide;
 mod describe;
 mod down;
 pub(crate) mod graph;
+pub mod handover;
 pub(crate) mod hooks;
 mod host;
 mod images;
 mod lifecycle;
 pub(crate) mod observation;
 pub(crate) mod orphans;
+pub mod outline;
 mod planner;
 mod pre_start;
 mod predecessors;
@@ -32,7 +35,7 @@ pub(crate) mod resources;
 pub(crate) mod rolling;
 mod routes;
 pub(crate) mod stepless;
-mod summary;
+
 mod up;
 mod update;
 pub mod writers;
@@ -47,6 +50,7 @@ use orc_host::ingress::RouteChanges;
 use orc_host::network::NetworkSpec;
 use orc_host::swarm::FailureAction;
 use orc_host::volume::VolumeSpec;
+use serde::{Deserialize, Serialize};
 
 use crate::image_build::{ImageBuild, Overrides};
 use crate::model::Project;
@@ -89,7 +93,7 @@ pub enum Goal {
 }
 
 /// Options of `up` and `create`.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Up {
     /// The services to bring up, with their dependencies. Empty means all.
     pub services: Vec<String>,
@@ -218,7 +222,7 @@ impl Default for Up {
 }
 
 /// When existing containers are recreated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Recreate {
     /// When their configuration or image has changed.
     #[default]
@@ -228,7 +232,7 @@ pub enum Recreate {
 }
 
 /// When images are pulled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PullPolicy {
     Always,
     /// Only if the image is not present.
@@ -237,7 +241,7 @@ pub enum PullPolicy {
 }
 
 /// When images are built.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum BuildPolicy {
     /// If the image is not present, or the service has `pull_policy: build`.
     #[default]
@@ -258,7 +262,7 @@ pub struct Build {
 }
 
 /// Options of `down`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Down {
     /// The services to remove; all active ones when empty.
     pub services: Vec<String>,
@@ -275,7 +279,7 @@ pub struct Down {
 }
 
 /// Which images `down` removes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RemoveImages {
     /// Only those of services without an `image` attribute.
     Local,
@@ -284,7 +288,7 @@ pub enum RemoveImages {
 }
 
 /// Options of `start`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Start {
     /// The services to start, with their dependencies. Empty means all.
     pub services: Vec<String>,
@@ -295,7 +299,7 @@ pub struct Start {
 }
 
 /// Options of `stop`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Stop {
     /// Empty means all services.
     pub services: Vec<String>,
@@ -304,7 +308,7 @@ pub struct Stop {
 }
 
 /// Options of `restart`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Restart {
     /// Empty means all services.
     pub services: Vec<String>,
@@ -315,7 +319,7 @@ pub struct Restart {
 }
 
 /// Options of `kill`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Kill {
     /// Empty means all services.
     pub services: Vec<String>,
@@ -326,7 +330,7 @@ pub struct Kill {
 }
 
 /// Options of `rm`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Remove {
     /// Empty means all services.
     pub services: Vec<String>,

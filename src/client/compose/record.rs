@@ -9,10 +9,12 @@
 //! What runs is the authority. A service is linked to its revision by a [fingerprint](Running), so the next
 //! command also accounts for a client that was killed, a rollback by the cluster, and changes by other tools.
 
+pub mod backup;
 pub mod data;
 pub mod definition;
 mod document;
 mod history;
+pub mod journal;
 mod location;
 pub mod paths;
 mod reconcile;
@@ -58,4 +60,7 @@ pub struct Record {
     /// The command gets a revision of its own, even if it changes nothing.
     #[serde(skip)]
     pub keeps_latest: bool,
+    /// The user of a kubeconfig who is changing it, and so is the author of each new revision.
+    #[serde(skip)]
+    pub tenant: Option<String>,
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use orc_base::{Error, Result};
 use orc_deploy::backup::verify::Verify;
 use orc_deploy::backup::{series, session};
-use orc_deploy::deploy::execute::ProjectContext;
+use orc_deploy::context::ProjectContext;
 use orc_host::backup::{Policy, Scope};
 
 /// The default of `orc backup verify`.

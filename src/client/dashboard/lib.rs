@@ -27,4 +27,5 @@ mod vault;
 mod websocket;
 
 pub use backend::Options;
+pub use projects::Connect;
 pub use server::Dashboard;

@@ -1,28 +1,30 @@
 //! The revisions and operations of Compose projects, through the same code as the commands.
 //!
-//! Those operations are not `Send`, so they are queued for the task that runs the dashboard.
+//! The daemon carries out the changes. Submitting one is not `Send`, so each has a thread that waits for it.
 
-use futures_util::{StreamExt as _, stream};
+use std::sync::Arc;
+
 use orc_base::{Error, Result};
 use orc_compose::converge::MAX_CONCURRENCY;
+use orc_compose::job::request::{Change, Replay};
 use orc_compose::model::Project;
-use orc_compose::plan::{Goal, Up};
+use orc_compose::plan::Up;
 use orc_compose::record::Record;
+use orc_compose::state::names;
 use orc_compose::yaml::documents::{self, Document};
 use orc_deploy::connection::Connection;
-use orc_deploy::containers::names;
-use orc_deploy::deploy::options::RunOptions;
-use orc_deploy::deploy::{record, rollback};
+use orc_deploy::options::RunOptions;
 use orc_deploy::source::control;
-use orc_deploy::target::{commands, select};
+use orc_deploy::{commands, select};
 use orc_terminal::progress::Mode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::sync::{mpsc, oneshot};
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::backups;
 
-/// How many operations run at once, and how many more wait.
+/// How many operations run at once.
 const MAX_OPERATIONS: usize = 16;
 
 #[derive(Deserialize)]
@@ -57,137 +59,123 @@ pub(crate) enum Operation {
     },
 }
 
-type Job = (String, Operation, oneshot::Sender<Result<Value>>);
+/// A verification has deep futures.
+const STACK_BYTES: usize = 16 << 20;
 
-pub(crate) struct Projects(mpsc::Sender<Job>);
-pub(crate) struct Queue(mpsc::Receiver<Job>);
+/// Opens a connection to the daemon on the calling thread.
+pub type Connect = Arc<dyn Fn() -> Box<dyn Connection> + Send + Sync>;
 
-pub(crate) fn queue() -> (Projects, Queue) {
-    let (sender, receiver) = mpsc::channel(MAX_OPERATIONS);
-    (Projects(sender), Queue(receiver))
+pub(crate) struct Projects {
+    connect: Connect,
+    running: Arc<Semaphore>,
 }
 
 impl Projects {
+    pub(crate) fn new(connect: Connect) -> Self {
+        Self {
+            connect,
+            running: Arc::new(Semaphore::new(MAX_OPERATIONS)),
+        }
+    }
+
     pub(crate) async fn perform(&self, project: String, operation: Operation) -> Result<Value> {
-        let (done, result) = oneshot::channel();
-        // If the queue is closed, the job is dropped and awaiting `result` fails.
-        let _ = self.0.send((project, operation, done)).await;
+        let permit = self.running.clone().acquire_owned().await;
+        let (connect, runtime, (done, result)) =
+            (self.connect.clone(), Handle::current(), oneshot::channel());
+        std::thread::Builder::new()
+            .stack_size(STACK_BYTES)
+            .spawn(move || {
+                let (_permit, session) = (permit, connect());
+                // The result of an action is its warnings, as about the files that a rollback does not restore.
+                let (result, notes) = runtime.block_on(orc_terminal::out::collect_notes(perform(
+                    &*session, project, operation,
+                )));
+                let _ = done.send(result.map(|value| {
+                    if value.is_null() {
+                        notes.trim_end().into()
+                    } else {
+                        value
+                    }
+                }));
+            })?;
         result
             .await
             .map_err(|_| Error::unavailable("the dashboard is stopping"))?
     }
 }
 
-impl Queue {
-    pub(crate) async fn run(mut self, session: &dyn Connection) {
-        let options = RunOptions {
-            progress: Mode::Quiet,
-            ansi: Default::default(),
-            dry_run: false,
-            parallel: MAX_CONCURRENCY,
-            events: Default::default(),
-        };
-        let perform = |(project, operation, done): Job| async move {
-            let mut named = Project::default();
-            named.name = project;
-            let result = async {
-                let work = select::open(session, options, &named, None).await?;
-                match operation {
-                    Operation::Revisions => {
-                        return revisions(record::read(&work).await?, &named.name);
-                    }
-                    Operation::Outdated => {
-                        return Ok(json!(orc_deploy::images::outdated::list(&work, &[]).await?));
-                    }
-                    Operation::NextRun { service } => {
-                        let containers = work.target.containers(&work, &[]).await?;
-                        let own = containers
-                            .iter()
-                            .filter(|one| names::service(one) == service);
-                        return Ok(
-                            json!({ "time": own.filter_map(|one| one.details.next_run).min() }),
-                        );
-                    }
-                    Operation::Scale { service, replicas } => {
-                        rollback::scale(&work, &service, replicas).await?;
-                    }
-                    Operation::Start if work.target.containers(&work, &[]).await?.is_empty() => {
-                        let last = record::read(&work)
-                            .await?
-                            .good()
-                            .next()
-                            .map(|last| last.number);
-                        rollback::roll_back(&work, last, Up::default()).await?;
-                    }
-                    Operation::Start => {
-                        commands::change_recorded_state(
-                            &work,
-                            &Goal::Start(Default::default()),
-                            "start",
-                        )
-                        .await?;
-                    }
-                    Operation::Stop => {
-                        commands::change_recorded_state(
-                            &work,
-                            &Goal::Stop(Default::default()),
-                            "stop",
-                        )
-                        .await?;
-                    }
-                    Operation::Restart => {
-                        commands::change_recorded_state(
-                            &work,
-                            &Goal::Restart(Default::default()),
-                            "restart",
-                        )
-                        .await?;
-                    }
-                    Operation::Redeploy => {
-                        Box::pin(rollback::redeploy(
-                            &work,
-                            Up {
-                                wait: true,
-                                ..Up::default()
-                            },
-                        ))
-                        .await?;
-                    }
-                    Operation::Sync => {
-                        let (sources, name) = (session.sources().await?, named.name.parse()?);
-                        return Ok(control::run(&*sources, &name, Default::default(), |_| {})
-                            .await?
-                            .into());
-                    }
-                    Operation::Pause => {
-                        session
-                            .sources()
-                            .await?
-                            .pause(&named.name.parse()?, "source pause")
-                            .await?;
-                    }
-                    Operation::BackUp => return Ok(backups::create(&work).await?.into()),
-                    Operation::Verify => return Ok(Box::pin(backups::verify(&work)).await?.into()),
-                    Operation::Rollback { revision } => {
-                        rollback::roll_back(&work, Some(revision), Up::default()).await?;
-                    }
-                }
-                Ok(Value::Null)
-            };
-            // The result of an action is its warnings, as about the files that a rollback does not restore.
-            let (result, notes) = orc_terminal::out::collect_notes(result).await;
-            let _ = done.send(result.map(|value| {
-                if value.is_null() {
-                    notes.trim_end().into()
-                } else {
-                    value
-                }
-            }));
-        };
-        stream::poll_fn(|context| self.0.poll_recv(context))
-            .for_each_concurrent(MAX_OPERATIONS, perform)
-            .await;
+async fn perform(session: &dyn Connection, project: String, operation: Operation) -> Result<Value> {
+    let options = RunOptions {
+        progress: Mode::Quiet,
+        ansi: Default::default(),
+        dry_run: false,
+        parallel: MAX_CONCURRENCY,
+        events: Default::default(),
+    };
+    let mut named = Project::default();
+    named.name = project;
+    let work = select::open(session, options, &named, None).await?;
+    match operation {
+        Operation::Revisions => {
+            return revisions(work.record().await?, &named.name);
+        }
+        Operation::Outdated => {
+            return Ok(json!(orc_deploy::images::outdated::list(&work, &[]).await?));
+        }
+        Operation::NextRun { service } => {
+            let containers = work.containers(&[]).await?;
+            let own = containers
+                .iter()
+                .filter(|one| names::service(one) == service);
+            return Ok(json!({ "time": own.filter_map(|one| one.details.next_run).min() }));
+        }
+        Operation::Scale { service, replicas } => {
+            commands::replay(&work, Replay::Scale(service, replicas), Up::default()).await?;
+        }
+        Operation::Start if work.containers(&[]).await?.is_empty() => {
+            let last = work.record().await?.good().next().map(|last| last.number);
+            commands::replay(&work, Replay::Rollback(last), Up::default()).await?;
+        }
+        Operation::Start => {
+            commands::change_recorded_state(&work, Change::Start(Default::default())).await?;
+        }
+        Operation::Stop => {
+            commands::change_recorded_state(&work, Change::Stop(Default::default())).await?;
+        }
+        Operation::Restart => {
+            commands::change_recorded_state(&work, Change::Restart(Default::default())).await?;
+        }
+        Operation::Redeploy => {
+            commands::replay(
+                &work,
+                Replay::Redeploy,
+                Up {
+                    wait: true,
+                    ..Up::default()
+                },
+            )
+            .await?;
+        }
+        Operation::Sync => {
+            let (sources, name) = (session.sources().await?, named.name.parse()?);
+            return Ok(control::run(&*sources, &name, Default::default(), |_| {})
+                .await?
+                .into());
+        }
+        Operation::Pause => {
+            session
+                .sources()
+                .await?
+                .pause(&named.name.parse()?, "source pause")
+                .await?;
+        }
+        Operation::BackUp => return Ok(backups::create(&work).await?.into()),
+        Operation::Verify => return Ok(Box::pin(backups::verify(&work)).await?.into()),
+        Operation::Rollback { revision } => {
+            commands::replay(&work, Replay::Rollback(Some(revision)), Up::default()).await?;
+        }
     }
+    Ok(Value::Null)
 }
 
 /// The revisions of a project, oldest first. The Compose file is parsed so that its values can be

@@ -9,13 +9,12 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use orc_base::{Context, Result, server};
-use orc_deploy::connection::Connection;
 use orc_docker_api::Client;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::auth::Authenticator;
 use crate::backend::{Backend, Options};
-use crate::projects::{self, Queue};
+use crate::projects::{Connect, Projects};
 use crate::{browser, routes};
 
 const MAX_CONNECTIONS: usize = 256;
@@ -27,12 +26,11 @@ pub struct Dashboard {
     listener: TcpListener,
     authenticator: Arc<Authenticator>,
     backend: Arc<Backend>,
-    queue: Queue,
 }
 
 impl Dashboard {
     /// Listens on loopback, with a new token.
-    pub async fn bind(daemon: Arc<Client>, options: Options) -> Result<Self> {
+    pub async fn bind(daemon: Arc<Client>, connect: Connect, options: Options) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port)).await;
         let listener = listener.context(|| {
             format!(
@@ -40,7 +38,7 @@ impl Dashboard {
                 options.port
             )
         })?;
-        let (projects, queue) = projects::queue();
+        let projects = Projects::new(connect);
         Ok(Self {
             authenticator: Arc::new(Authenticator::new(listener.local_addr()?)),
             backend: Arc::new(Backend {
@@ -51,7 +49,6 @@ impl Dashboard {
                 cluster: Default::default(),
             }),
             listener,
-            queue,
         })
     }
 
@@ -66,8 +63,8 @@ impl Dashboard {
         browser::open(|| self.authenticator.launch_url());
     }
 
-    /// Serves until it is dropped. Operations on Compose projects run on this task, through `session`.
-    pub async fn serve(self, session: &dyn Connection) {
+    /// Serves until it is dropped.
+    pub async fn serve(self) {
         let handle = |(stream, peer): (TcpStream, _)| {
             // A failure only slows the echo of a terminal.
             let _ = stream.set_nodelay(true);
@@ -86,13 +83,13 @@ impl Dashboard {
                 .serve_connection(TokioIo::new(stream), service)
                 .with_upgrades()
         };
-        let connections = server::serve(
+        server::serve(
             "dashboard",
             self.listener,
             MAX_CONNECTIONS,
             std::future::pending(),
             handle,
-        );
-        tokio::join!(connections, self.queue.run(session));
+        )
+        .await;
     }
 }

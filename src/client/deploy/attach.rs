@@ -2,6 +2,5 @@
 
 pub mod follow;
 pub mod foreground;
-pub(crate) mod hook_output;
 pub mod logs;
 pub(crate) mod menu;

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use orc_apply::{connect, kubeconfig};
 use orc_base::{Result, Time};
 use orc_commands::remote::endpoint::Endpoint;
+use orc_compose::job::request::ClientSettings;
+use orc_docker_api::projects::Projects;
 use orc_docker_api::sources::Sources;
 use orc_docker_api::storage::Storage;
 use orc_host::Host;
@@ -13,6 +16,7 @@ use orc_host::image::Credentials;
 use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
 use orc_host::volume::snapshot::Snapshots;
+use orc_kube::Objects;
 
 /// A user's connection to a daemon. It may be opened lazily, by the first call that needs it.
 #[async_trait(?Send)]
@@ -23,7 +27,26 @@ pub trait Connection {
     /// The daemon's cluster membership.
     async fn membership(&self) -> Result<Arc<dyn Membership>>;
 
-    /// The project locks and revision histories that the daemon keeps.
+    async fn projects(&self) -> Result<Arc<dyn Projects>>;
+
+    /// The Kubernetes API of the daemon's cluster, as its administrator.
+    async fn objects(&self) -> Result<Arc<dyn Objects>> {
+        let membership = &*self.membership().await?;
+        let loaded =
+            connect::with_forwarded_server(connect::local_config(membership).await?, membership)
+                .await?;
+        Ok(Arc::new(
+            connect::objects(&kubeconfig::access(&loaded.config, None)?).await?,
+        ))
+    }
+
+    /// What a job adds to its requests for this user.
+    async fn settings(&self) -> Result<ClientSettings>;
+
+    /// Whether the daemon may be on another host.
+    async fn is_remote(&self) -> Result<bool>;
+
+    /// The daemon's staging directories.
     async fn storage(&self) -> Result<Arc<dyn Storage>>;
 
     /// Whether it offers [`Self::backups`], [`Self::sources`] and [`Self::snapshots`].

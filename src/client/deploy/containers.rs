@@ -3,7 +3,7 @@
 pub mod actions;
 pub mod diagnosis;
 pub mod named;
-pub mod names;
+
 pub mod one_off;
 pub mod pause;
 mod published;
@@ -12,11 +12,11 @@ pub mod wait;
 
 use orc_base::{Error, Kind, Result, spelling};
 use orc_compose::model::Project;
-use orc_compose::state::labels;
+use orc_compose::state::{labels, names};
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 
-use crate::deploy::execute::ProjectContext;
+use crate::context::ProjectContext;
 
 /// The result of resolving a name.
 #[derive(Debug)]
@@ -127,7 +127,7 @@ pub async fn list(
     services: &[String],
     filter: ContainerFilter,
 ) -> Result<Vec<Container>> {
-    let mut containers = context.target.containers(context, services).await?;
+    let mut containers = context.containers(services).await?;
     containers.retain(|container| {
         names::belongs_to_any(container, services) && filter.matches(container)
     });

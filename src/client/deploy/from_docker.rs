@@ -20,50 +20,41 @@ use orc_apply::connect;
 use orc_base::failpoint::failpoint;
 use orc_base::{Error, Result};
 use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
-use orc_compose::plan::{Down, Up};
+use orc_compose::job::reply::{Deployment, Reply};
+use orc_compose::job::request::{Change, Command, DockerStep, JournalStep};
+use orc_compose::plan::Up;
+use orc_compose::record::Location;
+use orc_compose::record::journal::{DockerUndo as Undo, Stage};
 use orc_docker_api::dockerd::Dockerd;
-use orc_host::backup::Scope;
-use orc_host::journal::Entry;
 use orc_terminal::out;
 
-use crate::backup::series;
-use crate::data::journal;
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::state::RecordedState;
-use crate::deploy::up;
+use crate::context::ProjectContext;
 use crate::from_docker::survey::Survey;
-use crate::handover::docker::{self as undo, Stage, Undo};
-use crate::handover::{self, replicas};
 use crate::scoped::check::require_socket;
-use crate::stack::services::has_cluster;
-use crate::target::location::{self, Deployment, Location};
-use crate::target::select::open_at;
-use crate::{providers, routes};
+use crate::select;
+use crate::submit::unexpected_reply;
 
 /// Moves the project from `docker`, and waits until it is healthy. `up` then holds what an attached command still has to do.
 pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut Up) -> Outcome {
     let (connection, name) = (context.connection, &context.project.name);
     require_socket(connection, "`--from-docker`")?;
-    if series::deployment(connection, &Scope::project_subject(name))
-        .await?
-        .is_none()
-    {
-        return Err(Error::unsupported(
-            "the running daemon is too old for `--from-docker`: run `orc daemon restart`",
-        )
-        .into());
-    }
-    let _lock = context.lock_unchecked().await?;
+
+    let context = &context.keeping_lock();
+    context.submit(Change::Lock { anywhere: true }).await?;
     let resumed = recover(context, docker).await?;
-    if resumed.is_none() && location::find(connection, name).await? != Deployment::None {
+    if resumed.is_none()
+        && select::locate(connection, context.project, None)
+            .await?
+            .deployment
+            != Deployment::None
+    {
         return Err(Error::conflict(format!(
             "project {name} already exists in orc, so nothing was copied: leave out `--from-docker`, or first delete orc's data with `orc down --volumes`"
         )).into());
     }
     let survey = Survey::read(context, docker).await?;
     survey.keep_scale(context.project, up);
-    let project = providers::resolve_variables(context, up, "up").await?;
-    let context = &context.with_project(&project);
+    step(context, DockerStep::RunProviders(up.clone())).await?;
     let pull = survey.pull_policy(context.project);
     let mut release = Up {
         wait: up.start,
@@ -72,24 +63,22 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
     };
     let (mut undo, moves) = match resumed {
         Some(undo) if is_final(context, &survey, &undo).await? => {
-            journal::finish(context).await?;
-            return Box::pin(up::run_interruptible(
-                context,
-                release,
-                context.observe().await?,
-            ))
-            .await;
+            context.submit(Change::Journal(JournalStep::Finish)).await?;
+            return context
+                .submit_interruptible(Change::Apply(release, Command::Up))
+                .await
+                .map(|_| OK);
         }
         Some(undo) => (undo, None),
         None => {
-            journal::check_start(context, false).await?;
+            context.submit(Change::Journal(JournalStep::Check)).await?;
             let mut moves = survey.moves(context.project, up)?;
             copy::check(context, up, &mut moves).await?;
             out::warnings(&moves.warnings);
             let undo = Undo {
                 engine: survey.info.id.clone(),
                 stage: Stage::Preparing,
-                cluster: context.target.location() == Location::Cluster,
+                cluster: context.location == Location::Cluster,
                 containers: originals::in_start_order(&survey.containers),
                 networks: survey.networks.clone(),
                 volumes: moves.volumes.keys().cloned().collect(),
@@ -104,7 +93,7 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
     out::note(&format!(
         "Taking over project {name} from Docker at {docker}"
     ));
-    let began = connection.now();
+
     let moved = or_interrupted(Box::pin(async {
         if let Some(moves) = moves {
             images::copy(&*context.host, docker, &survey.images).await?;
@@ -114,7 +103,11 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
             advance(context, &mut undo, Stage::Preparing).await?;
             copy::create_volumes(context, &moves).await?;
             failpoint("from-docker", "prepared");
-            release = handover::validate(context, release.clone(), None).await?.0;
+            if let Reply::Remaining(remaining) =
+                step(context, DockerStep::Validate(release.clone())).await?
+            {
+                release = *remaining;
+            }
             release.pull = pull;
             advance(context, &mut undo, Stage::Copying).await?;
             originals::stop(docker, &mut undo, release.timeout).await?;
@@ -125,9 +118,21 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
             advance(context, &mut undo, Stage::Starting).await?;
             failpoint("from-docker", "copied");
         }
-        up::run_detached(context, release.clone(), context.observe().await?).await?;
-        crate::deploy::crash_loops::settle(context, began, |name| survey.is_up(name)).await?;
-        journal::finish(context).await?;
+        let were_up = context
+            .project
+            .services
+            .keys()
+            .filter(|name| survey.is_up(name))
+            .cloned()
+            .collect();
+        step(
+            context,
+            DockerStep::Release {
+                up: release.clone(),
+                were_up,
+            },
+        )
+        .await?;
         Ok(OK)
     }));
     if let Err(Failure { code, error }) = moved.await {
@@ -150,26 +155,28 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
     out::note("Docker keeps its stopped containers and its data");
     (up.recreate, up.recreate_dependencies) = Default::default();
     (up.build, up.pull, up.rerun_completed) = (release.build, pull, false);
-    or_interrupted(async { Ok(up::conclude(context, up, began).await.map(|()| OK)?) }).await
+    or_interrupted(async {
+        Ok(step(context, DockerStep::Conclude(up.clone()))
+            .await
+            .map(|_| OK)?)
+    })
+    .await
 }
 
 async fn advance(context: &ProjectContext<'_>, undo: &mut Undo, stage: Stage) -> Result<()> {
-    journal::begin(context, Entry::Handover).await?;
-    undo::write(
-        context,
-        Some(&Undo {
+    context
+        .submit(Change::Journal(JournalStep::Docker(Undo {
             stage,
             ..undo.clone()
-        }),
-    )
-    .await?;
+        })))
+        .await?;
     undo.stage = stage;
     Ok(())
 }
 
 /// Returns an unfinished attempt that only lacks its release, and undoes any other.
 async fn recover(context: &ProjectContext<'_>, docker: &Dockerd) -> Result<Option<Undo>> {
-    let Some(mut undo) = undo::read(context).await? else {
+    let Some(mut undo) = context.survey().await?.1.docker else {
         return Ok(None);
     };
     let location = if undo.cluster {
@@ -184,15 +191,12 @@ async fn recover(context: &ProjectContext<'_>, docker: &Dockerd) -> Result<Optio
     } else if undo.engine != docker.info().await?.id {
         "with the address of the same dockerd".to_owned()
     } else if !can_resume {
-        let earlier = open_at(
-            context.connection,
-            context.options,
-            context.project,
+        let earlier = ProjectContext {
             location,
-        )
-        .await?;
+            ..context.clone()
+        };
         return give_back(&earlier, docker, &mut undo).await.map(|()| None);
-    } else if location != context.target.location() {
+    } else if location != context.location {
         format!("with `{}`", location.flag())
     } else {
         return Ok(Some(undo));
@@ -204,13 +208,15 @@ async fn recover(context: &ProjectContext<'_>, docker: &Dockerd) -> Result<Optio
 
 /// Whether there is no way back: the release has succeeded without its client, or Docker's containers are gone.
 async fn is_final(context: &ProjectContext<'_>, survey: &Survey, undo: &Undo) -> Result<bool> {
-    let state = RecordedState::open(context, context.observe().await?).await?;
-    let is_good = state
-        .record
+    let Reply::Record(record) = context.submit(Change::Reconcile).await? else {
+        return Err(unexpected_reply());
+    };
+    let running = context.running(&context.observe().await?).await?;
+    let is_good = record
         .revisions
         .last()
         .is_some_and(|latest| latest.outcome.is_good());
-    Ok(is_good && !state.running.services.is_empty()
+    Ok(is_good && !running.services.is_empty()
         || survey.containers.is_empty() && !undo.containers.is_empty())
 }
 
@@ -225,35 +231,22 @@ async fn give_back(context: &ProjectContext<'_>, docker: &Dockerd, undo: &mut Un
         if let Err(error) = advance(context, undo, Stage::Returning).await {
             out::warning(&error.to_string());
         }
-        Box::pin(remove_release(context)).await?;
+        step(context, DockerStep::Withdraw).await?;
         failpoint("from-docker", "removed");
     }
     if undo.stage > Stage::Preparing {
         originals::restore(docker, undo).await?;
     }
     copy::discard(context, docker, undo).await?;
-    replicas::remove_entries(context.connection, name, |_| true).await?;
-    journal::finish(context).await
+    context
+        .submit(Change::Journal(JournalStep::Inherit(Default::default())))
+        .await?;
+    context
+        .submit(Change::Journal(JournalStep::Finish))
+        .await
+        .map(drop)
 }
 
-async fn remove_release(context: &ProjectContext<'_>) -> Result<()> {
-    let project = handover::whole_project(context.project);
-    let context = &context.with_project(&project);
-    let down = handover::down_goal(&Up::default());
-    context.apply(&down, "down").await?;
-    if context.target.location() == Location::Cluster && has_cluster(context).await? {
-        crate::stack::removal::wait_for_removal(&project.name, &*context.host).await?;
-        routes::wait_for_withdrawal(context).await;
-    }
-    let mut state = RecordedState::open(context, context.observe().await?).await?;
-    state.forget(
-        context,
-        &Down {
-            volumes: true,
-            ..Down::default()
-        },
-    );
-    state.record.data = Default::default();
-    state.save(context).await;
-    crate::protection::settings::unregister(context).await
+async fn step(context: &ProjectContext<'_>, step: DockerStep) -> Result<Reply> {
+    context.submit(Change::FromDocker(step)).await
 }

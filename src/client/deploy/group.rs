@@ -7,7 +7,7 @@ use futures_util::TryStreamExt as _;
 use orc_base::{Context as _, Result};
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
-use orc_compose::plan::{Action, BuildPolicy, Plan, Up};
+use orc_compose::plan::{BuildPolicy, Up};
 use orc_host::Host;
 use orc_host::swarm::Membership;
 use orc_terminal::out;
@@ -172,20 +172,8 @@ impl Member {
         Ok(has_changes)
     }
 
-    /// Removes the builds and pulls of the copied images.
-    pub fn without_copied_images(&self, mut plan: Plan) -> Plan {
-        let is_copied = |action: &Action| match action {
-            Action::BuildImage { image, .. } | Action::PullImage { image, .. } => self
-                .shared
-                .get()
-                .is_some_and(|shared| shared.contains(image)),
-            _ => false,
-        };
-        if plan.operations().iter().any(|step| is_copied(&step.action)) {
-            let warnings = std::mem::take(&mut plan.warnings);
-            plan = plan.filter(|action| !is_copied(action));
-            plan.warnings = warnings;
-        }
-        plan
+    /// The images that [`Self::copy_images`] has covered, which are neither built nor pulled.
+    pub(crate) fn copied_images(&self) -> BTreeSet<String> {
+        self.shared.get().cloned().unwrap_or_default()
     }
 }

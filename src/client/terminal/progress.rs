@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use orc_compose::converge::translate::Translator;
 use orc_compose::converge::{Observer, OperationEvent, Phase};
 use orc_compose::events::ResourceEvent;
-use orc_compose::plan::Plan;
+use orc_compose::plan::outline::Outline;
 use orc_host::image;
 use orc_host::image::build::BuildEvent;
 use parking_lot::Mutex;
@@ -121,7 +121,7 @@ impl Progress {
 
     /// The IDs of the events will be those of the plan's steps.
     #[must_use]
-    pub fn for_plan(self, plan: &Plan) -> Self {
+    pub fn for_plan(self, plan: &Outline) -> Self {
         if self.shows_compose_events() {
             self.state.lock().translator = Translator::new(plan);
         }
@@ -147,9 +147,9 @@ impl Progress {
     }
 
     /// Reports the objects that need no step of the plan.
-    pub fn announce(&self, plan: &Plan) {
+    pub fn announce(&self, plan: &Outline) {
         if self.shows_compose_events() {
-            for event in plan.events_without_steps() {
+            for event in &plan.stepless {
                 self.report(event);
             }
         }

@@ -75,6 +75,7 @@ mod vip;
 mod withdrawal;
 mod withdrawal_client;
 
+pub use crate::session::{JobSlot, serve_session};
 pub use manager::ManagerOptions;
 pub use orc_apiserver::config::Config as ApiConfig;
 pub use orc_ingress_controller::certificate_store;
@@ -131,6 +132,7 @@ pub struct Member {
     tasks: Tasks,
 }
 
+#[expect(clippy::large_enum_variant, reason = "a daemon has only one")]
 enum MemberState {
     Inactive,
     Active(RunningNode),

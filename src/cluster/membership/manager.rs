@@ -27,6 +27,7 @@ use rustix::fs::FallocateFlags;
 
 use crate::metrics;
 use crate::record::Identity;
+use crate::session::JobSlot;
 use crate::withdrawal::ProxyEndpoints;
 
 /// The limit on concurrent API watches. Each node holds about ten.
@@ -47,6 +48,7 @@ pub struct ManagerOptions {
     pub proxy_ports: [u16; 2],
     /// Also applies on a worker.
     pub proxy_endpoints: ProxyEndpoints,
+    pub jobs: JobSlot,
     /// Whether to serve Marathon's API.
     pub marathon: bool,
     /// Enables Mesos' scheduler API.
@@ -63,6 +65,7 @@ pub(crate) struct Manager {
     pub(crate) member_cache: Arc<MembershipCache>,
     pub(crate) objects: Arc<LocalObjects>,
     pub(crate) proxy_ports: [u16; 2],
+    jobs: JobSlot,
     pub(crate) adapters: Arc<[Arc<dyn Adapter>]>,
 }
 
@@ -108,6 +111,7 @@ impl Manager {
             )),
             store,
             proxy_ports: manager_options.proxy_ports,
+            jobs: manager_options.jobs.clone(),
         })
     }
 
@@ -168,6 +172,7 @@ impl Manager {
         });
         service.serve_sessions(crate::session::handler(
             socket,
+            self.jobs.clone(),
             self.objects.clone(),
             identity.clock(),
         ));

@@ -207,27 +207,6 @@ impl Services for Swarm {
         project_state::watch(&*self.objects, project).await
     }
 
-    async fn shared_history(&self, project: &str) -> Result<serde_json::Value> {
-        match &self.tenant {
-            Some(tenant) => tenant.history(project).await,
-            None => projects::history(&*self.objects, project).await,
-        }
-    }
-
-    async fn set_shared_history(&self, project: &str, history: &serde_json::Value) -> Result<()> {
-        match &self.tenant {
-            Some(tenant) => tenant.set_history(project, history).await,
-            None => projects::set_history(&*self.objects, project, history).await,
-        }
-    }
-
-    async fn lock_project_in_cluster(&self, project: &str) -> Result<Stream<bool>> {
-        match &self.tenant {
-            Some(tenant) => tenant.lock(self.clock.clone(), project).await,
-            None => projects::lock(self.objects.clone(), self.clock.clone(), project).await,
-        }
-    }
-
     async fn remove_network(&self, name: &str) -> Result<()> {
         networks::remove_network(&*self.objects, name).await
     }

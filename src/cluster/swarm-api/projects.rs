@@ -31,8 +31,13 @@ const LEASE_DURATION: Duration = Duration::from_secs(20);
 const RENEW_INTERVAL: Duration = Duration::from_secs(4);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(super) fn name(project: &str) -> String {
+pub fn name(project: &str) -> String {
     format!("compose-{}", id::from_uid(project))
+}
+
+/// The name under which [`history`] has a project's journal. No project has a dot in its name.
+pub fn journal_name(project: &str) -> String {
+    format!("{project}.handover")
 }
 
 fn target(kind: &'static ObjectKind, project: &str) -> Target {
@@ -61,9 +66,14 @@ pub async fn histories(objects: &dyn Objects) -> Result<Vec<String>> {
 }
 
 pub async fn history(objects: &dyn Objects, project: &str) -> Result<Value> {
+    history_at(objects, project, "").await
+}
+
+/// With the `version` 0, this manager's own store answers, also without a quorum.
+pub async fn history_at(objects: &dyn Objects, project: &str, version: &str) -> Result<Value> {
     let Some(found) = ignore_reasons(
         &[Reason::NotFound],
-        objects.get(&target(&SECRET, project), "").await,
+        objects.get(&target(&SECRET, project), version).await,
     )?
     else {
         return Ok(Value::Null);
@@ -80,11 +90,7 @@ pub async fn history(objects: &dyn Objects, project: &str) -> Result<Value> {
     }
 }
 
-pub(super) async fn set_history(
-    objects: &dyn Objects,
-    project: &str,
-    history: &Value,
-) -> Result<()> {
+pub async fn set_history(objects: &dyn Objects, project: &str, history: &Value) -> Result<()> {
     let (target, options) = (target(&SECRET, project), WriteOptions::by(FIELD_MANAGER));
     if history.is_null() {
         return ignore_reasons(
@@ -118,8 +124,9 @@ pub(super) async fn set_history(
     Ok(())
 }
 
-/// See [`orc_host::swarm::Services::lock_project_in_cluster`].
-pub(super) async fn lock(
+/// Locks a project across all managers until the stream is dropped. Yields `false` if it has to wait, and `true` once
+/// the lock is held.
+pub async fn lock(
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
     project: &str,

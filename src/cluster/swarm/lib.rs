@@ -25,4 +25,5 @@ pub mod references;
 pub mod registry;
 pub mod restarts;
 pub mod route_digest;
+pub mod served_routes;
 pub mod source;

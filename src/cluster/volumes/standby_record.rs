@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use orc_base::format::Format;
 use orc_base::{Context, Result, Time};
 use orc_host::backup::{self, Deployment};
-use orc_host::journal::Access;
+use orc_host::journal::{Access, Entry};
 use orc_host::swarm::slot_volumes::SlotMount;
 use orc_host::swarm::standby::StandbySettings;
 use orc_host::swarm::volumes::VolumeState;
@@ -20,8 +20,9 @@ use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::Action;
 use orc_reconcile::reference::Ref;
 use orc_reconcile::volume::record::{NodeStatus, VolumeRecord};
+use orc_swarm_api::projects;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::remote::{ClusterClient, MAX_ATTEMPTS};
 
@@ -243,6 +244,14 @@ impl ClusterClient {
 
     /// Fails while the journal of a project says that its data is incomplete.
     pub(super) async fn check_journal(&self, project: &str) -> Result<()> {
+        let mut journal =
+            projects::history(&*self.objects, &projects::journal_name(project)).await?;
+        let entry: Option<Entry> =
+            serde_json::from_value(journal.get_mut("entry").map(Value::take).into())?;
+        entry
+            .iter()
+            .try_for_each(|entry| entry.check(Access::Start))?;
+        // Release 0.4.0 kept the entry in the record of the project's backups.
         let (label, key) = Deployment::SECRET;
         let options = ListOptions {
             labels: LabelSelector::parse(label)?,

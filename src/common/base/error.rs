@@ -6,10 +6,12 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::redact;
 
 /// What a caller can do about an error. A new kind needs a caller who acts on it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Kind {
     /// The named thing does not exist.
     NotFound,
@@ -39,10 +41,10 @@ pub enum Kind {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A kind and a trail of messages, outermost first when printed.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Error(Box<Inner>);
 
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Inner {
     kind: Kind,
     /// Innermost first: the last one was added by the outermost caller.

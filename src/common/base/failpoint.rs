@@ -60,3 +60,18 @@ pub(crate) fn watch_duty(name: &'static str) -> Option<Pin<Box<dyn Future<Output
         }
     }))
 }
+
+/// Like [`failpoint`], but ends only the job on this thread, as if its client had been killed. That client then dies at
+/// `job.lost`.
+pub fn job_failpoint(operation: &str, step: &str) {
+    if cfg!(feature = "failpoints")
+        && let Some(directory) = DIRECTORY.get()
+        && std::fs::rename(
+            directory.join(format!("{operation}.{step}")),
+            directory.join("job.lost"),
+        )
+        .is_ok()
+    {
+        std::panic::resume_unwind(Box::new(()));
+    }
+}

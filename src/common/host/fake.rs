@@ -8,6 +8,7 @@ pub mod arbitrary;
 mod build;
 pub mod cluster;
 mod containers;
+pub mod data;
 mod files;
 mod host;
 mod images;
@@ -42,6 +43,7 @@ pub struct FakeHost {
     world: Arc<Mutex<HostState>>,
     changed: Arc<watch::Sender<u64>>,
     pub(crate) clock: Arc<dyn Clock>,
+    data: Option<Arc<dyn data::NodeData>>,
 }
 
 impl FakeHost {
@@ -67,6 +69,7 @@ impl FakeHost {
             })),
             changed: Arc::new(watch::channel(0).0),
             clock,
+            data: None,
         };
         let bridge = NetworkSpec {
             name: "bridge".into(),
@@ -80,6 +83,12 @@ impl FakeHost {
     pub fn add_image(&self, reference: &str, config: ImageConfig) {
         let image = self.image(reference, config);
         self.lock().images.push(image);
+    }
+
+    /// Puts the images of another machine on this one, with their IDs.
+    pub fn copy_images(&self, from: &Self) {
+        let images = from.lock().images.clone();
+        self.lock().images = images;
     }
 
     /// Puts an image where a pull finds it.

@@ -5,7 +5,7 @@
 //!
 //! | entry | stored with | finished by |
 //! |---|---|---|
-//! | handover, restore, clone | the project's [`Deployment`](crate::backup::Deployment) | the user's next command |
+//! | handover, restore, clone | the project's record; for a namespace, its [`Deployment`](crate::backup::Deployment) | the user's next command |
 //! | move | the volume's record, which switches in the same transaction | its manager; if that dies, the lease expires and undoes it |
 //! | failover | the standby record, for the same reason | the leader |
 //! | takeover | the Node of the worker that has left | `swarm leave` or `node rm` on the former manager |

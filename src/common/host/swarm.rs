@@ -14,6 +14,7 @@ use orc_base::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::Host;
+
 pub use crate::network::cluster::STACK;
 use crate::network::{Network, NetworkSpec};
 use crate::stream::{Bytes, LogOptions, Stream};
@@ -341,16 +342,6 @@ pub trait Services: Send + Sync {
     async fn watch_project(&self, _project: &str) -> Result<Stream<()>> {
         unsupported()
     }
-
-    /// The revision history of a Compose project, or `null`.
-    async fn shared_history(&self, project: &str) -> Result<serde_json::Value>;
-
-    /// Replaces that history, which may have up to 1 MiB; `null` deletes it.
-    async fn set_shared_history(&self, project: &str, history: &serde_json::Value) -> Result<()>;
-
-    /// Locks a Compose project across all managers until the stream is dropped. Yields `false` if it has to
-    /// wait, and `true` once the lock is held.
-    async fn lock_project_in_cluster(&self, project: &str) -> Result<Stream<bool>>;
 }
 
 /// No task is older than the state of its service.

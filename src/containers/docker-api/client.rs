@@ -20,6 +20,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use orc_base::{Error, Result};
+use orc_compose::job::request::ClientSettings;
 use orc_host::container::sandbox::Connection;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::event::EventFilter;
@@ -78,6 +79,15 @@ impl Client {
     #[must_use]
     pub fn with_settings(self, settings: Arc<dyn Settings>) -> Self {
         Self { settings, ..self }
+    }
+
+    /// What a job has to add to its requests in place of this client.
+    pub fn job_settings(&self) -> ClientSettings {
+        ClientSettings {
+            proxies: self.settings.proxies(),
+            proxy_variables: self.settings.proxy_variables(),
+            user_ids: self.settings.user_ids(),
+        }
     }
 
     /// Passes every build through `hook`, which can transfer local files. This crate cannot archive them

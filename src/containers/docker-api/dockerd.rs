@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use futures_util::{TryStreamExt, stream};
 use orc_base::{Context, Error, Kind, Result};
+use orc_compose::record::journal::DockerNetwork;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::Volume;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::client::connection::{ConnectionPool, Dial};
@@ -70,15 +71,6 @@ pub struct Mount {
 pub enum Source {
     Volume(String),
     Path(String),
-}
-
-/// What it takes to create a network again.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Network {
-    pub name: String,
-    settings: Value,
-    /// By container ID.
-    endpoints: BTreeMap<String, Value>,
 }
 
 impl Dockerd {
@@ -253,12 +245,16 @@ impl Dockerd {
     }
 
     /// A network with the endpoints of `containers`.
-    pub async fn network(&self, name: &str, containers: &[Container]) -> Result<Option<Network>> {
+    pub async fn network(
+        &self,
+        name: &str,
+        containers: &[Container],
+    ) -> Result<Option<DockerNetwork>> {
         let found = ignore(Kind::NotFound, self.get(uri("/networks/{}", name)).await)?;
         let endpoints = containers.iter().filter_map(|container| {
             Some((container.id.clone(), container.endpoints.get(name)?.clone()))
         });
-        Ok((found["Name"] == name).then(|| Network {
+        Ok((found["Name"] == name).then(|| DockerNetwork {
             name: name.to_owned(),
             settings: pick(
                 &found,
@@ -268,7 +264,7 @@ impl Dockerd {
         }))
     }
 
-    pub async fn remove_network(&self, network: &Network) -> Result<()> {
+    pub async fn remove_network(&self, network: &DockerNetwork) -> Result<()> {
         let removed = self
             .send(ApiRequest::delete(uri("/networks/{}", &network.name)))
             .await;
@@ -276,7 +272,7 @@ impl Dockerd {
     }
 
     /// Undoes [`Self::remove_network`]. Idempotent.
-    pub async fn restore_network(&self, network: &Network) -> Result<()> {
+    pub async fn restore_network(&self, network: &DockerNetwork) -> Result<()> {
         let name = &network.name;
         if self.network(name, &[]).await?.is_none() {
             self.post(uri("/networks/create", ""), &network.settings)

@@ -20,6 +20,7 @@ pub mod dockerd;
 mod endpoints;
 pub mod forward;
 pub mod health;
+pub mod projects;
 #[cfg(feature = "server")]
 pub mod server;
 pub mod sources;

@@ -9,10 +9,6 @@ use orc_base::{Error, Name, Result};
 use orc_host::image::build_session::BuildSession;
 use orc_host::stream::{Bytes, Stream};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-
-/// Maximum size of one project's history as JSON.
-pub const MAX_HISTORY_BYTES: usize = 32 << 20;
 
 /// The versions of this many entries fit in one line of a response.
 pub const MAX_MIRROR_ENTRIES: usize = 190_000;
@@ -62,25 +58,9 @@ pub struct TransferRequest {
     pub versions: Vec<u64>,
 }
 
-/// The `/orc/v1/compose` and `/orc/v1/staging` routes. Implemented by the daemon and by the client.
+/// The routes of staging directories, build sessions and partial images. Implemented by the daemon and by the client.
 #[async_trait]
 pub trait Storage: Send + Sync {
-    /// The revision history of a Compose project, or `null`. The daemon does not interpret it.
-    async fn history(&self, project: &Name) -> Result<Value>;
-
-    /// Replaces the history atomically; `null` deletes it.
-    async fn set_history(&self, project: &Name, history: Value) -> Result<()>;
-
-    /// Locks a Compose project until the stream is dropped. It yields `false` if it has to wait for
-    /// another client, and `true` once the lock is held.
-    async fn lock_project(&self, project: &Name) -> Result<Stream<bool>>;
-
-    /// The journal of a project's unfinished handover between this host and the cluster, or `null`.
-    async fn handover(&self, project: &Name) -> Result<Value>;
-
-    /// Replaces the journal durably; `null` deletes it.
-    async fn set_handover(&self, project: &Name, journal: Value) -> Result<()>;
-
     /// The device and inode of a directory, if the daemon can read it.
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>>;
 

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use orc_base::{Name, Result, fs};
+use orc_base::{Result, fs};
 use orc_compose::model::protection::VERIFY_PREFIX;
 use orc_compose::record::{Location, Record};
 use orc_docker_api::health::Problem;
-use orc_docker_api::storage::Storage;
 use orc_kube::kinds::SECRET;
 use orc_kube::{FieldSelector, ListOptions, Scope};
+use orc_records::ProjectRecords;
 use orc_swarm::keys::{HISTORY_TYPE, NAME};
 use tokio::sync::Mutex;
 
@@ -21,7 +20,7 @@ use crate::sources::{Sources, within_timeout};
 /// The project records, shared by all receivers.
 pub struct Projects {
     directory: PathBuf,
-    storage: Arc<dyn Storage>,
+    records: ProjectRecords,
     on_host: Mutex<BTreeMap<String, Project>>,
     on_cluster: Mutex<BTreeMap<String, Project>>,
 }
@@ -40,11 +39,11 @@ pub(crate) struct Findings {
 }
 
 impl Projects {
-    /// `directory` is where `storage` has a file for each project's record.
-    pub fn new(directory: PathBuf, storage: Arc<dyn Storage>) -> Self {
+    /// `directory` is where `records` has a file for each project's record.
+    pub fn new(directory: PathBuf, records: ProjectRecords) -> Self {
         Self {
             directory,
-            storage,
+            records,
             on_host: Mutex::default(),
             on_cluster: Mutex::default(),
         }
@@ -70,7 +69,7 @@ impl Projects {
             let project = known.entry(name.clone()).or_default();
             let reported = reported.iter().filter(|problem| problem.project == name);
             if project.version != version {
-                match self.read(sources, location, &name).await {
+                match self.read(location, &name).await {
                     Ok(record) => {
                         *project = Project {
                             version,
@@ -94,21 +93,17 @@ impl Projects {
         Ok(findings)
     }
 
-    async fn read(&self, sources: &Sources, location: Location, name: &str) -> Result<Record> {
-        let shared = async {
-            sources
-                .membership
-                .services()
-                .await?
-                .shared_history(name)
-                .await
-        };
-        if location == Location::Cluster {
-            return Record::from_json(shared.await?);
-        }
-        let mut record = Record::from_json(self.storage.history(&name.parse::<Name>()?).await?)?;
+    async fn read(&self, location: Location, name: &str) -> Result<Record> {
+        let mut record = self.records.copy(name, location).await?;
         // A first release that created nothing has no location.
-        if record.location.is_none() && shared.await.is_ok_and(|copy| !copy.is_null()) {
+        if location == Location::Host
+            && record.location.is_none()
+            && self
+                .records
+                .copy(name, Location::Cluster)
+                .await
+                .is_ok_and(|copy| copy.time().is_some())
+        {
             record.location = Some(Location::Cluster);
         }
         Ok(record)

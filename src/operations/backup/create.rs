@@ -26,8 +26,7 @@ use tokio_util::io::StreamReader;
 use crate::deployments::Deployments;
 use crate::live::{LiveData, MANIFEST_FILE, SnapshotSource};
 use crate::progress::Reporter;
-use crate::restic::lock::Holder;
-use crate::restic::lock::STALE_AGE;
+use crate::restic::lock::{Holder, STALE_AGE};
 use crate::restic::repository::Repository;
 use crate::restic::writer::{Author, Input, Writer};
 use crate::secrets;
@@ -37,7 +36,7 @@ const READ_TIMEOUT: Duration = Duration::from_mins(2);
 const PART_BYTES: u64 = 2 << 20;
 
 pub(crate) struct Creation<'a> {
-    pub(crate) daemon: &'a Daemon,
+    pub(crate) daemon: &'a Arc<Daemon>,
     pub(crate) deployments: &'a Deployments,
     pub(crate) policy: &'a Policy,
     pub(crate) reporter: &'a Reporter,

@@ -2,7 +2,7 @@
 
 use orc_base::{Id, Result};
 use orc_host::backup::{Deployment, Scope, Series, cluster_origin};
-use orc_records::Records;
+use orc_records::{ProjectRecords, Records};
 
 pub(crate) struct Deployments(pub(crate) Records<Deployment>);
 
@@ -17,10 +17,17 @@ impl std::ops::Deref for Deployments {
 impl Deployments {
     /// Without a record, it continues the backups that release 0.3.0 made here.
     pub(crate) async fn read(&self, subject: &str) -> Result<Deployment> {
-        Ok(match self.get(subject).await? {
+        let mut deployment = match self.get(subject).await? {
             Some(stored) => stored,
             None => self.initial(subject).await,
-        })
+        };
+        if let Some(project) = project_of(subject) {
+            deployment.journal = ProjectRecords::new(&self.daemon)
+                .journal(project)
+                .await?
+                .entry;
+        }
+        Ok(deployment)
     }
 
     async fn initial(&self, subject: &str) -> Deployment {
@@ -45,8 +52,16 @@ impl Deployments {
             cluster: deployment.cluster,
             ..self.initial(&deployment.subject).await
         };
+        let mut deployment = deployment.clone();
+        if project_of(&deployment.subject).is_some() {
+            // Only a job changes a project's journal.
+            deployment.journal = self
+                .get(&deployment.subject)
+                .await?
+                .and_then(|stored| stored.journal);
+        }
         self.update(&deployment.subject, deployment.cluster, &|_| {
-            (*deployment != initial).then(|| deployment.clone())
+            (deployment != initial).then(|| deployment.clone())
         })
         .await?;
         self.remove(&deployment.subject, !deployment.cluster).await
@@ -85,4 +100,8 @@ impl Deployments {
         }
         Ok(new)
     }
+}
+
+fn project_of(subject: &str) -> Option<&str> {
+    subject.strip_prefix(&Scope::project_subject(""))
 }

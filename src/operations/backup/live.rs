@@ -45,7 +45,7 @@ pub(crate) struct SnapshotSource {
 impl LiveData {
     /// With `host_paths`, absolute paths are included by default.
     pub(crate) async fn find(
-        daemon: &Daemon,
+        daemon: &Arc<Daemon>,
         scope: &Scope,
         host_paths: bool,
         reporter: &Reporter,
@@ -97,7 +97,7 @@ impl LiveData {
     /// Replaces any earlier snapshot.
     pub(crate) async fn capture(
         &mut self,
-        daemon: &Daemon,
+        daemon: &Arc<Daemon>,
         copy_within: Option<Duration>,
         freeze_timeout: Duration,
         reporter: &Reporter,
@@ -117,7 +117,7 @@ impl LiveData {
 
     async fn snapshot_nodes(
         &mut self,
-        daemon: &Daemon,
+        daemon: &Arc<Daemon>,
         copy_within: Option<Duration>,
         freeze_timeout: Duration,
         reporter: &Reporter,
@@ -196,7 +196,7 @@ impl LiveData {
     }
 
     /// See [`orc_host::backup::Backups::read`].
-    pub(crate) async fn read(&self, daemon: &Daemon, index: usize) -> Result<Stream<Bytes>> {
+    pub(crate) async fn read(&self, daemon: &Arc<Daemon>, index: usize) -> Result<Stream<Bytes>> {
         let item = &self.manifest.items[index];
         match &item.kind {
             ItemKind::Image { id, .. } => {

@@ -28,8 +28,7 @@ use crate::inventory::project::ProjectState;
 use crate::live::{FORMAT, LiveData, MANIFEST_FILE};
 use crate::policies::Record;
 use crate::progress::{self, Reporter};
-use crate::restic::lock::Holder;
-use crate::restic::lock::STALE_AGE;
+use crate::restic::lock::{Holder, STALE_AGE};
 use crate::restic::reader::Reader;
 use crate::restic::repository::Repository;
 use crate::restic::writer::Author;
@@ -112,9 +111,9 @@ impl Service {
     pub(crate) async fn pause_reason(&self, record: &Record) -> Option<String> {
         let deployment = self
             .deployments
-            .get(&record.policy.scope.subject())
+            .read(&record.policy.scope.subject())
             .await
-            .ok()??;
+            .ok()?;
         Some(
             deployment
                 .check_writable(&record.policy.repository.location, &[])
@@ -192,7 +191,7 @@ impl Service {
             is_manual,
         };
         let result = Creation {
-            daemon,
+            daemon: &self.daemon,
             deployments: &self.deployments,
             policy,
             reporter,

@@ -1,4 +1,4 @@
-//! The parts of the daemon that backups and Git sources use.
+//! The parts of the daemon that its services use.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use orc_base::{Clock, Error, Name, Result};
-use orc_compose::record::Record;
 use orc_host::Host;
+use orc_host::stream::Stream;
 use orc_host::swarm::{LocalNode, LocalState, Membership};
 use orc_kube::Objects;
 
@@ -15,15 +15,15 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 type ClusterObjects = Box<dyn Fn() -> BoxFuture<'static, Result<Arc<dyn Objects>>> + Send + Sync>;
 
-type History = Box<dyn Fn(Name) -> BoxFuture<'static, Result<serde_json::Value>> + Send + Sync>;
+type ProjectLock = Box<dyn Fn(&Name) -> Stream<bool> + Send + Sync>;
 
 pub struct Daemon {
     pub host: Arc<dyn Host>,
     pub membership: Arc<dyn Membership>,
     /// Returns the cluster's API, which changes with the node's role.
     pub objects: ClusterObjects,
-    /// Returns this host's stored record of a project.
-    pub history: History,
+    /// See [`crate::Copies::lock`].
+    pub lock_project: ProjectLock,
     pub clock: Arc<dyn Clock>,
     pub data_root: PathBuf,
     pub socket: PathBuf,
@@ -42,27 +42,6 @@ impl Daemon {
                     .as_ref()
                     .is_some_and(|manager| manager.is_leader)
         }))
-    }
-
-    /// In its inventory, this node has the empty name.
-    pub async fn project_record(&self, project: &str, on_cluster: bool) -> Result<Record> {
-        let (stored, local) = if on_cluster {
-            (
-                self.membership
-                    .services()
-                    .await?
-                    .shared_history(project)
-                    .await?,
-                Some(self.manager().await?.name),
-            )
-        } else {
-            ((self.history)(project.parse()?).await?, None)
-        };
-        let mut record = Record::from_json(stored)?;
-        record
-            .data
-            .rename_node(local.as_ref().unwrap_or(&record.node), "");
-        Ok(record)
     }
 
     /// The engine that has a container or task.

@@ -140,6 +140,9 @@ def sessions():
             expect({200} if is_own else {200, 400, 403, 404}, session("reader"), route)
         if route.permission == "socket only":
             expect({403}, session("stranger", "bank"), route)
+        elif route.path.endswith("/jobs"):
+            # The job itself limits the request to the session's namespace.
+            expect({400}, session("editor"), route, b"null")
         elif is_own and "/shop" in route.path:
             body = b"null" if route.objects else b""
             expect({403}, session("stranger", "bank"), route, body)

@@ -10,15 +10,14 @@ use orc_commands::remote::context::DEFAULT;
 use orc_compose::load::files::join;
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
+use orc_compose::record::Location;
 use orc_deploy::backup::namespace::NamespaceRestore;
 use orc_deploy::backup::restore::Restore;
 use orc_deploy::backup::{clone, environment, session};
 use orc_deploy::connection::Connection as _;
-use orc_deploy::data::inventory;
 use orc_deploy::protection::environment::{confirm, confirm_replacement};
 use orc_deploy::protection::settings;
-use orc_deploy::target::location::Location;
-use orc_deploy::target::select;
+use orc_deploy::select;
 use orc_host::backup::{Origin, Scope};
 use orc_host::ingress::settings::PositiveDuration;
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
@@ -111,11 +110,7 @@ pub(super) async fn check_separate(
     let mut original = Project::default();
     original.name = subject.replacen(&Scope::project_subject(""), "", 1);
     let original = select::open(session, copy.options, &original, None).await?;
-    clone::check_separate(
-        &source.manifest,
-        &copy.directory,
-        &inventory::list(&original).await?,
-    )
+    clone::check_separate(&source.manifest, &copy.directory, &original.data().await?)
 }
 
 /// Copy a running project with its data
@@ -184,7 +179,7 @@ impl CloneProject {
             clone::check_separate(
                 &snapshot.manifest,
                 &restore.directory,
-                &inventory::list(&original).await?,
+                &original.data().await?,
             )?;
         }
         restore.run(&target, &snapshot).await?;

@@ -9,10 +9,10 @@ use orc_compose::model::protection::BackupSettings;
 use orc_compose::record;
 use orc_deploy::backup::series;
 use orc_deploy::connection::Connection as _;
-use orc_deploy::deploy::options::environment;
+use orc_deploy::options::environment;
 use orc_deploy::protection::environment::{ask, confirm, confirm_replacement};
 use orc_deploy::protection::settings;
-use orc_deploy::target::select;
+use orc_deploy::select;
 use orc_host::backup::{Backup, Keep, Location, Policy, Repository, Scope};
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
 
@@ -97,7 +97,11 @@ impl Selection {
             }
             project => project.transpose()?,
         };
-        let settings = project.as_ref().map(settings::read).transpose()?.flatten();
+        let settings = project
+            .as_ref()
+            .map(orc_compose::record::backup::settings)
+            .transpose()?
+            .flatten();
         let mut selection = Self {
             flags,
             project_flags,
@@ -254,7 +258,9 @@ impl Selection {
             }
         };
         let mut policy = match (&self.settings, self.stored.clone()) {
-            (Some(settings), _) => settings::policy(settings, scope, repository)?,
+            (Some(settings), _) => {
+                orc_compose::record::backup::policy(settings, scope, repository)?
+            }
             (None, Some(stored)) => Policy {
                 scope,
                 repository,

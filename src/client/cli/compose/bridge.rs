@@ -10,8 +10,7 @@ use orc_base::Error;
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::render::document;
 use orc_compose::stack::contents::read_sources;
-use orc_deploy::kubernetes::transform;
-use orc_deploy::kubernetes::{bundle, directory};
+use orc_deploy::kubernetes::{bundle, directory, transform};
 use orc_terminal::format::{Column, Format, Row};
 use orc_terminal::views::describe;
 use orc_terminal::{escape, out};
@@ -94,7 +93,7 @@ impl Bridge {
 impl Convert {
     async fn run(&self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load(&[])?;
-        let contents = read_sources(&project)?;
+        let contents = orc_deploy::submit::gather::with_files(&project, read_sources)?;
         if flags.dry_run && !self.transformation.is_empty() {
             for image in &self.transformation {
                 out::line(&escape::line(&format!("run {image}")));

@@ -9,6 +9,7 @@ use orc_commands::input;
 use orc_compose::image_build::Overrides;
 use orc_compose::plan::{Action, Build as BuildOptions, Goal};
 use orc_deploy::images::bake;
+use orc_deploy::submit::run_client_steps;
 use orc_notation::flags::build as parse;
 use orc_terminal::out;
 use orc_terminal::progress::Mode;
@@ -100,8 +101,8 @@ impl Build {
             overrides: self.overrides()?,
         });
         let context = flags.open_host_target(session, &project).await?;
-        let context = orc_deploy::target::select::for_build(context).await;
-        let plan = context.apply(&goal, "build").await?;
+        let plan = orc_deploy::commands::plan_images(&context, &goal).await?;
+        run_client_steps(&*context.host, context.options, plan.clone(), "build").await?;
         if !self.push || flags.dry_run {
             return Ok(OK);
         }

@@ -3,7 +3,6 @@
 use clap::Args;
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::record::data::{DataMount, DataSource};
-use orc_deploy::data::inventory;
 use orc_terminal::format::{Column, Row};
 
 use crate::format_flags::FormatFlags;
@@ -28,7 +27,7 @@ pub(crate) struct Data {
 impl Data {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let (format, project) = (self.format.parse()?, flags.load_or_name(&[])?);
-        let mounts = inventory::list(&flags.open_target(session, &project).await?).await?;
+        let mounts = flags.open_target(session, &project).await?.data().await?;
         format.print(COLUMNS, &Vec::from_iter(mounts.into_iter().map(row)))?;
         Ok(OK)
     }

@@ -1,10 +1,9 @@
 //! `compose down`: stops and removes a project.
 
 use clap::{Args, ValueEnum};
-use orc_commands::exit::Outcome;
+use orc_commands::exit::{OK, Outcome};
+use orc_compose::job::request::Change;
 use orc_compose::plan::{Down as DownOptions, RemoveImages};
-use orc_deploy::protection::environment;
-use orc_deploy::target::commands;
 use orc_notation::flags::time;
 
 use crate::project::ProjectFlags;
@@ -63,10 +62,8 @@ impl Down {
                 .within("cannot tell which volumes the project has")
                 .into());
         }
-        let context = flags.open_for_change(session, &project).await?;
-        if self.volumes {
-            environment::confirm_removal(&context, self.yes).await?;
-        }
+        let mut context = flags.open_for_change(session, &project).await?;
+        context.yes = self.yes;
         let options = DownOptions {
             services: self.services,
             volumes: self.volumes,
@@ -78,6 +75,7 @@ impl Down {
             remove_orphans: flags.removes_orphans(self.remove_orphans),
             timeout: time::timeout(self.timeout),
         };
-        commands::down(&context, flags.location(), options).await
+        context.submit(Change::Down(options)).await?;
+        Ok(OK)
     }
 }

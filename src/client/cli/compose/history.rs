@@ -2,9 +2,8 @@
 
 use clap::Args;
 use orc_commands::exit::{OK, Outcome};
+use orc_compose::job::request::Change;
 use orc_compose::record::{Record, Revision};
-use orc_deploy::deploy::record;
-use orc_deploy::protection::environment;
 use orc_terminal::format::{Format, Row};
 use orc_terminal::{escape, out, views};
 
@@ -40,13 +39,13 @@ pub(crate) struct History {
 impl History {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_or_record(session).await?;
-        let context = flags.open_target(session, &project).await?;
+        let mut context = flags.open_target(session, &project).await?;
         if self.clear {
-            environment::confirm(&context, "deletes its history", self.yes).await?;
-            record::clear(&context).await?;
+            context.yes = self.yes;
+            context.submit(Change::ClearHistory).await?;
             return Ok(OK);
         }
-        let history = record::read(&context).await?;
+        let history = context.record().await?;
         match self.revision {
             Some(number) => self.print_revision(history.find(number)?),
             None => self.print_list(&history, session),

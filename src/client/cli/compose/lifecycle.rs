@@ -1,28 +1,25 @@
-//! Commands that each execute a single plan: `start`, `stop`, `restart`, `kill`, `rm` and `scale`.
+//! Commands that each submit a single change: `start`, `stop`, `restart`, `kill`, `rm` and `scale`.
 
 use clap::Args;
 use orc_commands::exit::{OK, Outcome};
-use orc_compose::plan::{self, Goal};
-use orc_deploy::protection::environment;
-use orc_deploy::target::commands;
+use orc_compose::job::request::{Change, Command};
+use orc_compose::plan::{self};
 use orc_notation::flags::time;
-use orc_terminal::{escape, out, prompt, status};
 
 use crate::compose::up::{parse_scales, wait_timeout};
 use crate::project::ProjectFlags;
 use crate::session::Session;
 
-/// Plans and executes `goal` for the project.
-async fn converge(
+/// Submits `change` for the project.
+async fn submit(
     session: &Session,
     flags: &ProjectFlags,
     services: &[String],
-    goal: Goal,
-    command: &str,
+    change: Change,
 ) -> Outcome {
     let project = flags.load_existing(services)?;
     let context = flags.open_for_change(session, &project).await?;
-    commands::change_state(&context, &goal, command).await?;
+    context.submit(change).await?;
     Ok(OK)
 }
 
@@ -42,12 +39,12 @@ pub(crate) struct Start {
 
 impl Start {
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
-        let goal = Goal::Start(plan::Start {
+        let change = Change::Start(plan::Start {
             services: self.services.clone(),
             wait: self.wait,
             wait_timeout: wait_timeout(self.wait_timeout),
         });
-        converge(session, &flags, &self.services, goal, "start").await
+        submit(session, &flags, &self.services, change).await
     }
 }
 
@@ -64,11 +61,11 @@ pub(crate) struct Stop {
 
 impl Stop {
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
-        let goal = Goal::Stop(plan::Stop {
+        let change = Change::Stop(plan::Stop {
             services: self.services.clone(),
             timeout: time::timeout(self.timeout),
         });
-        converge(session, &flags, &self.services, goal, "stop").await
+        submit(session, &flags, &self.services, change).await
     }
 }
 
@@ -88,12 +85,12 @@ pub(crate) struct Restart {
 
 impl Restart {
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
-        let goal = Goal::Restart(plan::Restart {
+        let change = Change::Restart(plan::Restart {
             services: self.services.clone(),
             timeout: time::timeout(self.timeout),
             no_deps: self.no_deps,
         });
-        converge(session, &flags, &self.services, goal, "restart").await
+        submit(session, &flags, &self.services, change).await
     }
 }
 
@@ -113,12 +110,12 @@ pub(crate) struct Kill {
 
 impl Kill {
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
-        let goal = Goal::Kill(plan::Kill {
+        let change = Change::Kill(plan::Kill {
             services: self.services.clone(),
             signal: self.signal,
             remove_orphans: flags.removes_orphans(self.remove_orphans),
         });
-        converge(session, &flags, &self.services, goal, "kill").await
+        submit(session, &flags, &self.services, change).await
     }
 }
 
@@ -149,30 +146,19 @@ impl Rm {
     /// Prompts for confirmation unless `--force` is set.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
         let project = flags.load_existing(&self.services)?;
-        let context = flags.open_for_change(session, &project).await?;
-        if self.volumes {
-            environment::confirm(&context, "deletes its anonymous volumes", self.yes).await?;
-        }
-        let goal = Goal::Remove(plan::Remove {
+        let mut context = flags.open_for_change(session, &project).await?;
+        context.yes = self.yes;
+        let options = plan::Remove {
             services: self.services,
             stop: self.stop,
             volumes: self.volumes,
-        });
-        let _lock = context.lock().await?;
-        let plan = context.plan(&goal).await?;
-        if plan.is_empty() {
-            status::line("No stopped containers");
-            return Ok(OK);
-        }
-        let removed = plan.removed().map(escape::line);
-        let message = format!("Going to remove {}", Vec::from_iter(removed).join(", "));
-        if self.force {
-            out::line(&message);
-        } else if !flags.dry_run && !prompt::confirm_async(message).await? {
-            return Ok(OK);
-        }
-        context.execute(&plan, "rm").await?;
-        context.finish(&goal).await?;
+        };
+        context
+            .submit(Change::Remove {
+                options,
+                asks: !self.force,
+            })
+            .await?;
         Ok(OK)
     }
 }
@@ -203,12 +189,11 @@ impl Scale {
             all_resources: flags.all_resources,
             ..plan::Up::default()
         };
-        commands::converge(
-            &flags.open_for_change(session, &project).await?,
-            options,
-            false,
-            "scale",
-        )
-        .await
+        flags
+            .open_for_change(session, &project)
+            .await?
+            .submit(Change::Apply(options, Command::Scale))
+            .await?;
+        Ok(OK)
     }
 }

@@ -6,11 +6,9 @@ use clap::Args;
 use orc_base::Result;
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::model::Project;
-use orc_compose::state::labels;
-use orc_deploy::containers;
-use orc_deploy::containers::names;
+use orc_compose::state::{labels, names};
 use orc_deploy::stack::services;
-use orc_deploy::target::select;
+use orc_deploy::{containers, select};
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::swarm::{Service, Task, TaskState};
 use orc_notation::flags::filter;
@@ -207,7 +205,7 @@ impl Volumes {
         check_services(&project, &self.services)?;
         let format = Format::parse(self.format.as_deref(), false)?;
         let context = flags.open_target(session, &project).await?;
-        let mut volumes = context.target.volumes(&context).await?;
+        let mut volumes = context.volumes().await?;
         if !self.services.is_empty() {
             let running = ContainerFilter::default();
             let containers = containers::list(&context, &self.services, running).await?;

@@ -68,10 +68,7 @@ impl Logs {
                 services.extend(project.services.keys().cloned());
             }
         }
-        context
-            .target
-            .logs(&context, &services, index, &options, prefixes)
-            .await?;
+        orc_deploy::commands::logs(&context, &services, index, &options, prefixes).await?;
         Ok(OK)
     }
 }

@@ -4,6 +4,8 @@
 
 use clap::{Args, ValueEnum};
 use orc_commands::exit::{OK, Outcome};
+use orc_compose::job::reply::Reply;
+use orc_compose::job::request::{Change, Query};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Up};
 use orc_terminal::{escape, out};
@@ -80,17 +82,23 @@ impl Plan {
         let mut context = flags.open_target(session, &project).await?;
         context.options.dry_run = true;
         let copies_images = context.copy_group_images(&options).await?;
-        let (mut plan, changed_keys, standbys) =
-            orc_deploy::deploy::up::preview(&context, options, self.converge.yes).await?;
+        context.yes = self.converge.yes;
+        let Reply::Planned {
+            outline: mut plan,
+            changed_keys,
+            standbys,
+        } = context.submit(Change::Query(Query::Plan(options))).await?
+        else {
+            return Err(orc_deploy::submit::unexpected_reply().into());
+        };
         if let Some(member) = &session.member {
-            plan = member.without_copied_images(plan);
             plan.warnings.extend(member.repeated_schedules(&project));
             let volumes = project.volumes.keys();
             plan.warnings.extend(volumes.map(|name| {
                 format!("volume {name} is separate on each member: its data is not replicated")
             }));
         }
-        let is_current = plan.is_empty() && !copies_images && standbys.is_empty();
+        let is_current = plan.steps.is_empty() && !copies_images && standbys.is_empty();
         out::warnings(&plan.warnings);
         let is_json = self.json || self.format == Format::Json;
         match (self.quiet, is_json) {
@@ -124,16 +132,17 @@ impl Plan {
     }
 }
 
-fn plan_json(project: &Project, plan: &plan::Plan) -> serde_json::Value {
+fn plan_json(project: &Project, plan: &plan::outline::Outline) -> serde_json::Value {
     let operations: Vec<_> = plan
-        .operations()
+        .steps
         .iter()
-        .map(|operation| {
+        .enumerate()
+        .map(|(id, operation)| {
             json!({
-                "id": operation.id,
-                "verb": operation.action.verb(),
-                "subject": operation.action.subject(),
-                "text": operation.action.to_string(),
+                "id": id,
+                "verb": operation.verb,
+                "subject": operation.subject,
+                "text": operation.text,
                 "cause": operation.cause,
                 "service": operation.service,
                 "after": operation.after,

@@ -7,6 +7,7 @@ use orc_compose::events::{ResourceEvent, Status};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Goal};
 use orc_deploy::images::transfer::{pull_all, report_skipped};
+use orc_deploy::submit::run_client_steps;
 use orc_terminal::out;
 use orc_terminal::progress::Mode;
 
@@ -58,10 +59,10 @@ impl Pull {
             include_deps: false,
             policy: self.policy.map(Into::into),
         });
-        let plan = context.plan(&goal).await?;
+        let plan = orc_deploy::commands::plan_images(&context, &goal).await?;
         report_skipped(context.options, &plan);
         match self.ignore_pull_failures && !context.options.prints_steps() {
-            false => context.execute(&plan, "pull").await?,
+            false => drop(run_client_steps(&*context.host, context.options, plan, "pull").await?),
             true => {
                 let failed = pull_all(&context, &plan).await;
                 failed

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use orc_commands::exit::{OK, Outcome, or_interrupted};
+use orc_compose::job::request::Replay;
 use orc_compose::plan::Up;
-use orc_deploy::deploy::rollback::roll_back;
+use orc_deploy::commands;
 use orc_notation::flags::time;
 use orc_terminal::out;
 
@@ -55,7 +56,8 @@ impl Rollback {
             ..Up::default()
         };
         or_interrupted(async {
-            let number = roll_back(&context, self.revision, options).await?;
+            let number =
+                commands::replay(&context, Replay::Rollback(self.revision), options).await?;
             if !flags.dry_run {
                 out::note(&format!("Rolled back to revision {number}"));
             }

@@ -8,7 +8,7 @@ use orc_commands::exit::Outcome;
 use orc_commands::input;
 use orc_compose::model::Project;
 use orc_compose::one_off::{RunOptions, environment};
-use orc_deploy::target::commands;
+use orc_deploy::commands;
 use orc_host::container::Mount;
 use orc_notation::flags::{mount, port};
 use orc_terminal::terminal;
@@ -194,6 +194,6 @@ impl Run {
         let project = flags.load_with_consent(session, services, false).await?;
         let options = self.options(&project, command)?;
         let context = flags.open_for_change(session, &project).await?;
-        commands::run(&context, service, options, self.detach, self.quiet_pull).await
+        commands::run(&context, service, options, self.detach).await
     }
 }

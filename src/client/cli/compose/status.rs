@@ -4,7 +4,8 @@ use clap::Args;
 use futures_util::StreamExt;
 use orc_base::Error;
 use orc_commands::exit::{OK, Outcome, exit_code};
-use orc_compose::plan::{Down, Goal};
+use orc_compose::job::request::Change;
+use orc_compose::plan::Down;
 use orc_compose::state::labels;
 use orc_deploy::containers;
 use orc_deploy::containers::wait;
@@ -154,7 +155,7 @@ impl Events {
             ..EventFilter::default()
         };
         let context = flags.open_target(session, &project).await?;
-        let mut events = context.target.events(&context, filter).await?;
+        let mut events = context.events(filter).await?;
         while let Some(event) = events.next().await {
             let event = event?;
             let service = event
@@ -224,11 +225,11 @@ impl Wait {
             let mut project = project.clone();
             project.files.clear();
             let context = context.with_project(&project);
-            let goal = Goal::Down(Down {
+            let change = Change::Discard(Down {
                 remove_orphans: true,
                 ..Down::default()
             });
-            context.apply(&goal, "down").await?;
+            context.submit(change).await?;
         }
         Ok(exit_code(code))
     }

@@ -7,16 +7,16 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use orc_base::{Context, Error, Result};
 use orc_commands::build::delegate;
-use orc_commands::exit::Outcome;
+use orc_commands::exit::{OK, Outcome};
+use orc_compose::job::request::{Change, Command, Query};
 use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Up as UpOptions};
 use orc_deploy::attach::follow::ServiceSelection;
 use orc_deploy::attach::foreground;
+use orc_deploy::commands::{self, AttachOptions};
 use orc_deploy::from_docker;
-use orc_deploy::protection::environment;
 use orc_deploy::protection::takeover::Takeover;
 use orc_deploy::scoped::check::require_socket;
-use orc_deploy::target::{AttachOptions, commands};
 use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
 use orc_deploy::watch::runner::Watch;
 use orc_docker_api::Client;
@@ -169,13 +169,12 @@ impl Create {
         request.start = false;
         // Compose's `create` ignores COMPOSE_REMOVE_ORPHANS.
         request.remove_orphans &= !flags.as_docker() || self.converge.remove_orphans.is_some();
-        commands::converge(
-            &flags.open_for_release(session, &project).await?,
-            request,
-            yes,
-            "create",
-        )
-        .await
+        let mut context = flags.open_for_release(session, &project).await?;
+        context.yes = yes;
+        context
+            .submit(Change::Apply(request, Command::Create))
+            .await?;
+        Ok(OK)
     }
 }
 
@@ -411,6 +410,7 @@ impl Up {
             self.take_over(session, &project, &mut flags).await?;
         }
         let mut context = flags.open_for_release(session, &project).await?;
+        context.yes = yes;
         if let Some(name) = &self.build_on {
             let client = building_on(session, name).await;
             context.host = Arc::new(client.context(|| format!("build on context {name}"))?);
@@ -421,7 +421,9 @@ impl Up {
                     Error::invalid("`--from-docker` needs a single context, not a group").into(),
                 );
             }
-            environment::confirm_release(&context, &request, yes).await?;
+            context
+                .submit(Change::Query(Query::ConfirmRelease(request.clone())))
+                .await?;
             let docker = crate::dockerd::connect(address.as_deref()).await?;
             let code = Box::pin(from_docker::take_over(&context, &docker, &mut request)).await?;
             if detached || flags.dry_run {
@@ -429,20 +431,18 @@ impl Up {
             }
         }
         context.copy_group_images(&request).await?;
-        let code = commands::up(
-            &context,
-            flags.location(),
-            request,
-            yes,
-            (!detached && !flags.dry_run).then_some(attachment),
-        )
-        .await?;
+        if !detached && !flags.dry_run {
+            return commands::up_attached(&context, request, attachment).await;
+        }
+        context
+            .submit_interruptible(Change::Apply(request, Command::Up))
+            .await?;
         if ends_early {
             out::line(
                 "end of 'compose up' output, interactive run is not supported in dry-run mode",
             );
         }
-        Ok(code)
+        Ok(OK)
     }
 
     async fn take_over(
@@ -461,6 +461,7 @@ impl Up {
         let takeover = Takeover {
             connection: session,
             health: &*client,
+            options: flags.run_options(),
             project,
             yes: self.converge.yes,
             allow_empty_volumes: self.converge.allow_empty_volumes,

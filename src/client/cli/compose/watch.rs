@@ -6,7 +6,7 @@
 use clap::Args;
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::plan::{Recreate, Up};
-use orc_deploy::target::commands;
+use orc_deploy::commands;
 use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
 use orc_deploy::watch::runner::{Watch as WatchRunner, print_status, watch_rules};
 use orc_terminal::{escape, out};
@@ -59,15 +59,8 @@ impl Watch {
             ..Up::default()
         };
         let context = flags.open_for_change(session, &project).await?;
-        let outcome = commands::watch(
-            &context,
-            flags.location(),
-            up,
-            self.no_up,
-            watch,
-            self.rebuild_options(),
-        )
-        .await;
+        let outcome =
+            commands::watch(&context, up, self.no_up, watch, self.rebuild_options()).await;
         print_status(project.as_docker, "Watch disabled");
         outcome
     }

@@ -72,7 +72,7 @@ impl Logs {
         let mut not_found = None;
         if !self.all && query.selector.namespace.is_empty() {
             if session.endpoint.kubeconfig().is_some() && query.pattern.is_empty() {
-                let tasks = orc_deploy::target::select::all_containers(session, None).await?;
+                let tasks = orc_deploy::select::all_containers(session, None).await?;
                 if let Some(task) = tasks.iter().find(|task| {
                     task.name == name || name.len() >= 12 && task.id.starts_with(&name)
                 }) {

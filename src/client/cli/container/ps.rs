@@ -80,7 +80,7 @@ impl Ps {
             Vec::from_iter(self.filter.iter().filter_map(|text| server_filter(text)));
         let lists_projects = session.endpoint.kubeconfig().is_some() || session.member.is_some();
         let mut containers = if lists_projects && server_filters.is_empty() {
-            let mut tasks = orc_deploy::target::select::all_containers(session, None).await?;
+            let mut tasks = orc_deploy::select::all_containers(session, None).await?;
             tasks.retain(|task| selection.matches(task));
             tasks.sort_by_key(|task| std::cmp::Reverse(task.created));
             tasks.truncate(selection.limit.unwrap_or(usize::MAX));

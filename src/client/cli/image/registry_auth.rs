@@ -2,7 +2,7 @@
 
 use clap::Args;
 use orc_commands::settings;
-use orc_deploy::stack::credentials;
+use orc_compose::stack::logins;
 use orc_host::Host;
 use orc_host::image::Credentials;
 
@@ -23,6 +23,13 @@ impl RegistryAuth {
     /// The credentials to send to the nodes for `image`.
     pub(crate) async fn credentials(self, host: &dyn Host, image: &str) -> Option<Credentials> {
         let stored = settings::credentials(image);
-        credentials::for_nodes(host, image, self.with_registry_auth, stored).await
+        logins::for_nodes(
+            host,
+            image,
+            self.with_registry_auth,
+            stored,
+            &orc_deploy::submit::Terminal,
+        )
+        .await
     }
 }

@@ -4,7 +4,8 @@ use clap::{Args, ValueEnum};
 use orc_base::{Context, Error, Result, words};
 use orc_commands::exit::{OK, Outcome};
 use orc_commands::input;
-use orc_deploy::stack::{converge, platforms};
+use orc_compose::stack::platforms;
+use orc_deploy::stack::converge;
 use orc_docker_api::check_service;
 use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceMode, ServiceSpec, TaskSpec};
@@ -84,7 +85,13 @@ impl Create {
         let (host, image) = (session.host().await?, &spec.task.container.image);
         spec.task.credentials = self.flags.registry_auth.credentials(&*host, image).await;
         if !self.flags.no_resolve_image {
-            spec.task.platforms = platforms::image_platforms(session, image, &[]).await?;
+            spec.task.platforms = platforms::image_platforms(
+                &*session.host().await?,
+                &*session.membership().await?,
+                image,
+                &[],
+            )
+            .await?;
         }
         let membership = session.membership().await?;
         let services = membership.services().await?;
@@ -226,8 +233,13 @@ impl Update {
                 spec.task.platforms.clear();
             }
             if reresolves && !self.flags.no_resolve_image {
-                spec.task.platforms =
-                    platforms::image_platforms(session, image, &spec.task.platforms).await?;
+                spec.task.platforms = platforms::image_platforms(
+                    &*session.host().await?,
+                    &*session.membership().await?,
+                    image,
+                    &spec.task.platforms,
+                )
+                .await?;
             }
             self.volumes
                 .prepare(&*membership, std::slice::from_ref(&spec))

@@ -5,18 +5,11 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use orc_base::Error;
 use orc_commands::exit::{OK, Outcome, or_interrupted};
+use orc_compose::job::request::{self, Change, Prune, StackOptions};
 use orc_compose::load::{LoadOptions, load};
-use orc_compose::model::Project;
-use orc_compose::model::service::DeployRestart;
 use orc_compose::output::render::{Format, render};
 use orc_compose::record::Location;
-use orc_compose::stack::model::Semantics;
-use orc_compose::stack::service::restarts_by_default;
-use orc_deploy::data::outdated;
-use orc_deploy::protection::environment;
-use orc_deploy::stack::deployment::{DeployRequest, Prune, deploy_stack};
-use orc_deploy::stack::images;
-use orc_deploy::target::select;
+use orc_deploy::select;
 use orc_host::swarm::LocalState;
 use orc_terminal::out;
 use orc_terminal::progress::Mode;
@@ -37,7 +30,7 @@ enum Resolve {
     Never,
 }
 
-impl From<Resolve> for images::Resolve {
+impl From<Resolve> for request::Resolve {
     fn from(resolve: Resolve) -> Self {
         match resolve {
             Resolve::Always => Self::Always,
@@ -123,57 +116,23 @@ impl Deploy {
                 as_docker || context.is_absolute() && !context.exists()
             });
         }
-        if as_docker {
-            project.as_docker = true;
-            restart_on_any_exit(&mut project);
-        }
+        project.as_docker |= as_docker;
         let prune = match (self.prune, as_docker) {
             (false, _) => Prune::Nothing,
             (true, true) => Prune::Services,
             (true, false) => Prune::All,
         };
-        let request = DeployRequest {
-            semantics: Semantics::Swarm,
+        let options = StackOptions {
+            prune,
+            wait: !self.detach,
             resolve: self.resolve_image.into(),
             registry_auth: self.registry_auth.with_registry_auth,
             allow_empty_volumes: self.volumes.allow_empty_volumes,
-            drop_pins: false,
         };
         let cluster =
             &select::open_at(session, flags.run_options(), &project, Location::Cluster).await?;
-        // Not everyone who may deploy a stack can read a project's record.
-        if let Ok(Some(_)) = environment::protecting(cluster).await {
-            environment::confirm_release(cluster, &Default::default(), false).await?;
-        }
-        outdated::check_stack(cluster, request.allow_empty_volumes).await?;
-        deploy_stack(
-            &flags.open_host_target(session, &project).await?,
-            &request,
-            prune,
-            !self.detach,
-        )
-        .await?;
+        cluster.submit(Change::DeployStack(options)).await?;
         Ok(OK)
-    }
-}
-
-/// Applies Swarm's default restart policy, under which a task that exits with 0 is restarted too.
-fn restart_on_any_exit(project: &mut Project) {
-    let services = project.services.iter();
-    let names = Vec::from_iter(
-        services
-            .filter(|(_, service)| !service.is_job() && restarts_by_default(project, service))
-            .map(|(name, _)| name.clone()),
-    );
-    for (_, service) in project
-        .services
-        .iter_mut()
-        .filter(|(name, _)| names.contains(name))
-    {
-        service.deploy.get_or_insert_default().restart_policy = Some(DeployRestart {
-            condition: Some("any".into()),
-            ..DeployRestart::default()
-        });
     }
 }
 

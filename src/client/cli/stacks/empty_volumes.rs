@@ -2,7 +2,7 @@
 
 use clap::Args;
 use orc_base::Result;
-use orc_deploy::stack::volumes;
+use orc_compose::stack::placement;
 use orc_host::swarm::{Membership, ServiceSpec};
 
 /// The policy for a service that cannot run on the node that holds its volume data.
@@ -14,12 +14,18 @@ pub(crate) struct EmptyVolumes {
 }
 
 impl EmptyVolumes {
-    /// See [`volumes::prepare`].
+    /// See [`placement::prepare`].
     pub(crate) async fn prepare(
         self,
         membership: &dyn Membership,
         services: &[ServiceSpec],
     ) -> Result<()> {
-        volumes::prepare(membership, services, self.allow_empty_volumes).await
+        placement::prepare(
+            membership,
+            services,
+            self.allow_empty_volumes,
+            &orc_deploy::submit::Terminal,
+        )
+        .await
     }
 }

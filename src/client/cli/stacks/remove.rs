@@ -3,12 +3,14 @@
 use clap::Args;
 use orc_base::Kind;
 use orc_commands::exit::{Failure, OK, Outcome};
+use orc_compose::job::request::Change;
+use orc_compose::model::Project;
+use orc_compose::record::Location;
 use orc_compose::stack::objects;
-use orc_deploy::stack::removal::remove_stack;
-use orc_terminal::color::Ansi;
-use orc_terminal::progress::{Mode, Progress};
+use orc_deploy::select;
 use orc_terminal::{error, out};
 
+use crate::project::ProjectFlags;
 use crate::session::Session;
 
 /// Remove stacks and the resources they own
@@ -24,10 +26,9 @@ pub(crate) struct Remove {
 
 impl Remove {
     pub(super) async fn run(self, session: &Session) -> Outcome {
-        let display = Progress::new(Mode::Auto, Ansi::Auto, "rm");
         let mut failed = false;
         for stack in &self.stacks {
-            match remove_stack(stack, session, !self.detach, &display).await {
+            match remove(stack, session, !self.detach).await {
                 Ok(()) => {}
                 // Scripts repeat the command until it prints exactly this.
                 Err(error) if error.kind() == Kind::NotFound && is_gone(stack, session).await => {
@@ -39,7 +40,7 @@ impl Remove {
                 }
             }
         }
-        display.finish();
+
         match failed {
             true => Err(Failure::silent(1)),
             false => Ok(OK),
@@ -53,4 +54,17 @@ async fn is_gone(stack: &str, session: &Session) -> bool {
     };
     plan.await
         .is_err_and(|error| error.kind() == Kind::NotFound)
+}
+
+async fn remove(stack: &str, session: &Session, wait: bool) -> orc_base::Result<()> {
+    let mut project = Project::default();
+    project.name = stack.to_owned();
+    let context = select::open_at(
+        session,
+        ProjectFlags::default().run_options(),
+        &project,
+        Location::Cluster,
+    )
+    .await?;
+    context.submit(Change::RemoveStack { wait }).await.map(drop)
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use orc_base::{Error, Result};
 use orc_commands::exit::{Failure, OK, Outcome};
 use orc_commands::ufw;
-use orc_deploy::protection::loss;
+use orc_compose::state::loss;
 use orc_docker_api::health::Health as _;
 use orc_host::swarm::LocalState;
 use orc_host::system::doctor::{Check, Status};
@@ -101,7 +101,10 @@ async fn cluster_checks(session: &Session) -> Result<Vec<Check>> {
 }
 
 async fn redundancy_checks(session: &Session, state: &LocalState) -> Result<Vec<Check>> {
-    let mut warnings = loss::of_each_node(session, |_| true).await;
+    let mut warnings = match session.membership().await {
+        Ok(membership) => loss::of_each_node(&*membership, |_| true).await,
+        Err(_) => Vec::new(),
+    };
     warnings.extend(two_managers_warning(state).map(str::to_owned));
     let mut checks = Vec::from_iter(warnings.into_iter().map(|detail| Check {
         name: "redundancy".into(),

@@ -1,5 +1,7 @@
 //! `orc ui`: serves the web dashboard until interrupted.
 
+use std::sync::Arc;
+
 use clap::Args;
 use orc_commands::exit::{OK, Outcome, or_interrupted};
 use orc_commands::remote::address::Address;
@@ -41,14 +43,20 @@ impl Ui {
                 .transpose()?
                 .and_then(|address| address.host().map(str::to_owned)),
         };
-        let dashboard = Dashboard::bind(client, options).await?;
+        let endpoint = session.endpoint.clone();
+        let dashboard = Dashboard::bind(
+            client.clone(),
+            Arc::new(move || Box::new(Session::with_client(endpoint.clone(), client.clone()))),
+            options,
+        )
+        .await?;
         out::line(&dashboard.url());
         out::note("Press Ctrl+C to stop the dashboard");
         if !self.no_open {
             dashboard.open_browser();
         }
         or_interrupted(async {
-            dashboard.serve(session).await;
+            dashboard.serve().await;
             Ok(OK)
         })
         .await

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt};
 use orc_base::{Context, Error, Kind, Result};
+use orc_compose::record::{Location, Revision};
 use orc_docker_api::Client;
+use orc_docker_api::projects::Projects as _;
 use orc_docker_api::storage::Storage;
 use orc_host::container::origin::COMPOSE_PROJECT;
 use orc_host::image::build::{BuildEvent, BuildRequest, BuildSpec, ContextSource};
@@ -103,10 +105,12 @@ async fn keep(builder: &Client, name: &str, id: &str) -> Result<()> {
         if let Some(project) = old.config.labels.get(COMPOSE_PROJECT)
             && old.tags.is_empty()
             && !builder
-                .history(&project.parse()?)
+                .record(project, Location::Host)
                 .await?
-                .to_string()
-                .contains(&old.id)
+                .revisions
+                .iter()
+                .flat_map(Revision::images)
+                .any(|id| id == old.id)
         {
             builder.remove_image(&old.id, false).await?;
         }

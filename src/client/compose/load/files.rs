@@ -122,30 +122,6 @@ pub(crate) fn read_bytes(path: &Path, max_bytes: usize) -> Result<Vec<u8>> {
     }
 }
 
-/// Ownership and permissions of a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Attributes {
-    /// Permission bits.
-    pub(crate) mode: u32,
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
-}
-
-/// Returns the attributes of a regular file of at most `max_bytes`, or `None` for anything else.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "this module wraps all filesystem access"
-)]
-pub(crate) fn small_file_attributes(path: &Path, max_bytes: usize) -> Option<Attributes> {
-    let meta = std::fs::metadata(path).ok()?;
-    let is_small = meta.is_file() && meta.len() <= max_bytes as u64;
-    is_small.then(|| Attributes {
-        mode: os::mode(&meta),
-        uid: os::owner(&meta).0,
-        gid: os::owner(&meta).1,
-    })
-}
-
 /// Returns the device and inode of a directory, which distinguish it from a directory with the same path on
 /// another host.
 #[expect(

@@ -1,11 +1,10 @@
 //! Deserializes the normalized tree into the typed [`Project`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
 use serde::de::DeserializeOwned;
 
-use crate::load::select::Selection;
 use crate::model::Project;
 use crate::model::provider::Model;
 use crate::model::resources::{FileSource, Network, Volume};
@@ -16,7 +15,7 @@ use crate::yaml::node::{Map, Node};
 
 /// The tree must be normalized and valid. With `lenient`, an entry that fails to deserialize gets its default
 /// value. This allows printing a tree that has uninterpolated variables in place of numbers.
-pub(crate) fn project(tree: &Node, selection: &Selection, lenient: bool) -> Result<Project> {
+pub(crate) fn project(tree: &Node, disabled: &BTreeSet<String>, lenient: bool) -> Result<Project> {
     let mut project = Project {
         networks: deserialize_section::<Network>(tree, "networks", lenient)?,
         volumes: deserialize_section::<Volume>(tree, "volumes", lenient)?,
@@ -38,7 +37,7 @@ pub(crate) fn project(tree: &Node, selection: &Selection, lenient: bool) -> Resu
     for (name, node) in children(tree, "services") {
         let mut service: Service = deserialize(node, "services", name, lenient)?;
         service.name.clone_from(name);
-        match selection.disabled.contains(name) {
+        match disabled.contains(name) {
             true => project.disabled.insert(name.clone(), service),
             false => project.services.insert(name.clone(), service),
         };

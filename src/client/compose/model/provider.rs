@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Deserializer, de};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 /// The `provider` of a service: an external program that manages it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
@@ -42,7 +42,7 @@ pub struct ServiceModel {
 }
 
 /// Variables that a provider exports to the services that depend on it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProviderVariables {
     /// Prefixed with the provider service's name, as in `DATABASE_URL`.
     pub prefixed: BTreeMap<String, String>,
@@ -51,7 +51,7 @@ pub struct ProviderVariables {
 }
 
 /// The outputs of all providers and models of a project.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProviderOutputs {
     /// By provider service name.
     pub services: BTreeMap<String, ProviderVariables>,

@@ -5,7 +5,7 @@ use std::fmt;
 use orc_base::units::format_duration;
 use orc_host::ingress::replacement::final_name;
 
-use crate::plan::{Action, HookPhase, Operation, Plan};
+use crate::plan::{Action, HookPhase, Operation};
 use crate::provider::metadata::Verb;
 
 /// Longer commands are truncated.
@@ -211,20 +211,5 @@ impl fmt::Display for Action {
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}  ({})", self.action, self.cause)
-    }
-}
-
-impl fmt::Display for Plan {
-    /// Writes one line per step: its ID, action, cause and the IDs it depends on.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for operation in &self.operations {
-            write!(f, "{:>3} {operation}", operation.id)?;
-            if !operation.after.is_empty() {
-                let after: Vec<_> = operation.after.iter().map(usize::to_string).collect();
-                write!(f, "  after {}", after.join(" "))?;
-            }
-            writeln!(f)?;
-        }
-        Ok(())
     }
 }

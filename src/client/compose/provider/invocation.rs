@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
+use serde::{Deserialize, Serialize};
 
 use crate::model::Project;
 use crate::model::provider::Provider;
@@ -20,7 +21,7 @@ pub struct Invocation {
 }
 
 /// Whether a program named in a Compose file is installed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProgramStatus {
     Missing,
     /// Installed, with its metadata. `None` if it does not support `compose metadata`.

@@ -1,9 +1,9 @@
 //! The output of `<program> compose metadata`, in which a provider describes its options.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// A provider subcommand.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verb {
     /// Create the resource, or report the existing one.
     Up,
@@ -25,7 +25,7 @@ impl Verb {
 }
 
 /// The options that a provider accepts for each subcommand.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Metadata {
     pub description: String,
@@ -36,14 +36,14 @@ pub struct Metadata {
 }
 
 /// The options of one subcommand.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CommandMetadata {
     pub parameters: Option<Vec<Parameter>>,
 }
 
 /// One option of a subcommand.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Parameter {
     /// The option name without the leading `--`.

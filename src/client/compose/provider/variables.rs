@@ -6,13 +6,11 @@
 use std::collections::BTreeMap;
 
 use crate::model::Project;
-use crate::model::provider::ProviderOutputs;
 use crate::model::service::Service;
 use crate::state::digest;
 
-/// Adds provider outputs to the project. Returns warnings about overridden variables.
-pub fn add_outputs(project: &mut Project, outputs: ProviderOutputs) -> Vec<String> {
-    project.provider_outputs.extend(outputs);
+/// The warnings about the variables that the outputs of providers override.
+pub fn warnings(project: &Project) -> Vec<String> {
     let services = project.services.values();
     services
         .flat_map(|service| override_warnings(project, service))

@@ -1,5 +1,6 @@
 //! The inventory of what a project's services write, and the rule that no service starts on other data unannounced.
 
+pub use crate::record::paths::overlaps;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -98,10 +99,6 @@ pub fn is_shared(service: &Service, path: &Path) -> bool {
         .iter()
         .flatten()
         .any(|shared| path.starts_with(shared))
-}
-
-pub fn overlaps(path: &Path, other: &Path) -> bool {
-    path.starts_with(other) || other.starts_with(path)
 }
 
 /// What a Compose file does with a mount that a service had.
@@ -428,3 +425,5 @@ fn project_bind<'m>(project: &Project, mount: &'m ServiceVolume) -> Option<&'m P
     let source = mount.source.as_deref().map(Path::new);
     source.filter(|path| mount.kind == "bind" && project.relative_binds.contains(*path))
 }
+
+pub const OVERRIDE_HINT: &str = "or use `--allow-empty-volumes` to start without that data";

@@ -44,6 +44,13 @@ impl Record {
         }
     }
 
+    /// The name of the environment that protects the project, in its files or here.
+    pub fn protecting(&self, project: &crate::model::Project) -> Option<String> {
+        let mut both = project.selected.iter().chain(&self.environment);
+        both.find(|found| found.protected)
+            .map(|found| found.name.clone())
+    }
+
     /// The good revisions, newest first.
     pub fn good(&self) -> impl Iterator<Item = &Revision> {
         self.revisions
@@ -134,6 +141,7 @@ impl Record {
             .revisions
             .last()
             .map_or(1, |last| last.number.saturating_add(1));
+        revision.author = self.tenant.clone().or(revision.author);
         self.revisions.push(revision);
     }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use orc_base::Error;
 use serde::{Deserialize, Serialize};
 
 /// Where a project runs.
@@ -21,6 +22,15 @@ impl Location {
             Self::Host => Self::Cluster,
             Self::Cluster => Self::Host,
         }
+    }
+
+    /// The error for a command on this target while the project runs on the other.
+    pub fn wrong_target(self, project: &str) -> Error {
+        Error::conflict(format!(
+            "project {project} runs on {}, not on {self}: move it with `orc up {}`",
+            self.other(),
+            self.flag()
+        ))
     }
 
     /// The flag that selects it.

@@ -60,7 +60,15 @@ impl Record {
             .next()
             .is_some_and(|good| has_run && !good.waited && attempt.is_same_state(good, after))
         {
-            self.push(Revision { outcome, ..attempt });
+            let number = self
+                .revisions
+                .last()
+                .map_or(1, |last| last.number.saturating_add(1));
+            self.revisions.push(Revision {
+                number,
+                outcome,
+                ..attempt
+            });
         }
     }
 

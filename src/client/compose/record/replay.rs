@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use orc_base::{Error, Result};
 use orc_host::container::Content;
 
-use crate::load::files::{Files, LocalFiles};
+use crate::load::files::{self, Files, LocalFiles};
 use crate::load::{LoadOptions, load_from};
 use crate::lower;
 use crate::model::resources::FileSource;
@@ -15,21 +15,10 @@ use crate::record::{Revision, SentFile, ServiceRevision, Spec};
 use crate::state::observe::Observed;
 
 impl Revision {
-    /// Loads the project with the images, files and replicas that it ran. Services that were stopped are disabled.
+    /// Gives its [definition](Self::definition) the images, files and replicas that it ran. Services that were stopped are disabled.
     /// Fails with `NotFound` if an image no longer exists and has no known registry source.
-    pub fn project(
-        &self,
-        name: &str,
-        environment: &BTreeMap<String, String>,
-        observed: &Observed,
-    ) -> Result<Project> {
-        if let Some(author) = &self.author {
-            return Err(Error::denied(format!(
-                "revision {} was deployed by {author} with a kubeconfig, so it can run only on the cluster",
-                self.number
-            )));
-        }
-        let mut project = self.load(name, environment, observed, &LocalFiles)?;
+    pub fn project(&self, definition: Project, observed: &Observed) -> Result<Project> {
+        let mut project = self.pin(definition, observed)?;
         let mut restored = BTreeMap::new();
         for (name, service) in &mut project.services {
             let files = self
@@ -53,7 +42,13 @@ impl Revision {
         name: &str,
         environment: &BTreeMap<String, String>,
     ) -> Result<Project> {
+        self.check_trusted()?;
         self.load_text(name, environment, &LocalFiles)
+    }
+
+    /// Fails if it was deployed with a kubeconfig.
+    pub fn check_trusted(&self) -> Result<()> {
+        Error::all(self.author.iter().map(|author| Error::denied(format!("revision {} was deployed by {author} with a kubeconfig, so it can run only on the cluster", self.number))))
     }
 
     pub(super) fn load_text(
@@ -95,14 +90,7 @@ impl Revision {
         Ok(project)
     }
 
-    pub(super) fn load(
-        &self,
-        name: &str,
-        environment: &BTreeMap<String, String>,
-        observed: &Observed,
-        files: &dyn Files,
-    ) -> Result<Project> {
-        let mut project = self.load_text(name, environment, files)?;
+    pub(super) fn pin(&self, mut project: Project, observed: &Observed) -> Result<Project> {
         // The client need not have the files. The caller looks for each one that is still needed.
         project.findings.retain(|finding| {
             !matches!(
@@ -139,7 +127,8 @@ impl Revision {
                 crate::load::seccomp::profile_path(service),
                 &service.seccomp_profile,
             ) {
-                service.seccomp_profile = Some(files.read(&self.working_dir.join(path))?);
+                let path = self.working_dir.join(path);
+                service.seccomp_profile = Some(files::decode(&path, &project.paths.read(&path)?)?);
             }
         }
         Ok(project)
@@ -243,7 +232,8 @@ mod tests {
         let stored = include_str!("../../../../tests/fixtures/optional-members/revision.json");
         let mut revision: Revision = serde_json::from_str(stored).unwrap();
         for expected in ["/srv/shared", "/srv/shop/absolute"] {
-            let project = revision.project("shop", &BTreeMap::new(), &Observed::default());
+            let definition = revision.definition("shop", &BTreeMap::new()).unwrap();
+            let project = revision.project(definition, &Observed::default());
             assert_eq!(
                 project.unwrap().relative_binds,
                 [PathBuf::from(expected)].into()

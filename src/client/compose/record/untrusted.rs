@@ -11,6 +11,7 @@ use orc_host::swarm::{Service, SourceKind};
 
 use crate::load::files::{Files, PathKind};
 use crate::model::Project;
+use crate::model::paths::Question;
 use crate::model::service::ServiceVolume;
 use crate::record::Revision;
 use crate::stack::sources::mounted_version;
@@ -43,7 +44,17 @@ pub fn project(
     deployed: &[Service],
     observed: &Observed,
 ) -> Result<Project> {
-    let mut project = revision.load(&own.name, &BTreeMap::new(), observed, &NoFiles)?;
+    let loaded = definition(revision, &own.name)?;
+    let paths = loaded.paths.clone();
+    let pinned = revision.pin(loaded, observed);
+    if let Some(Question::Content(path)) = paths.missing().first() {
+        return Err(Error::denied(format!(
+            "a revision from another user cannot read {}",
+            path.display()
+        )));
+    }
+    let mut project = pinned?;
+    project.paths = own.paths.clone();
     let missing = |requirement: String| {
         Error::denied(format!(
             "revision {} needs {requirement}: run the command with a Compose file that has it",
@@ -139,11 +150,7 @@ mod tests {
             text: text.to_owned(),
             ..serde_json::from_str(stored).unwrap()
         };
-        assert!(
-            revision
-                .project("shop", &BTreeMap::new(), &Observed::default())
-                .is_err()
-        );
+        assert!(revision.definition("shop", &BTreeMap::new()).is_err());
         let own = Project {
             name: "shop".into(),
             environment: [("TOKEN".into(), "private".into())].into(),

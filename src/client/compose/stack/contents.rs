@@ -1,5 +1,4 @@
-//! Reads the contents of a project's configs, secrets and bind-mounted files, because cluster nodes cannot
-//! access the client's files.
+//! The contents of a project's configs, secrets and bind-mounted files, which the nodes of a cluster cannot read.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,12 +6,10 @@ use std::path::{Path, PathBuf};
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::Content;
 
-use crate::load::files::{self, Attributes};
 use crate::model::Project;
+use crate::model::paths::Stat;
 use crate::model::resources::FileSource;
 
-/// Maximum size of a secret or config, the same as in Kubernetes.
-const MAX_SOURCE_BYTES: usize = 1 << 20;
 /// Larger bind-mounted files are not uploaded.
 const MAX_BIND_FILE_BYTES: usize = 500 << 10;
 
@@ -79,13 +76,16 @@ pub(crate) fn content(project: &Project, source: &FileSource) -> Result<Vec<u8>>
             .ok_or_else(|| Error::not_found(format!("environment variable {name} must be set")));
     }
     let path = source.file.as_deref().unwrap_or(Path::new(""));
-    files::read_bytes(path, MAX_SOURCE_BYTES).map_err(|error| match error.kind() {
-        Kind::Exhausted => Error::exhausted(format!(
-            "{} exceeds the cluster's limit of 1 MiB: put it on a volume",
-            path.display()
-        )),
-        _ => error,
-    })
+    project
+        .paths
+        .read(path)
+        .map_err(|error| match error.kind() {
+            Kind::Exhausted => Error::exhausted(format!(
+                "{} exceeds the cluster's limit of 1 MiB: put it on a volume",
+                path.display()
+            )),
+            _ => error,
+        })
 }
 
 /// Reads the small files under the project directory that services mount read-only.
@@ -98,12 +98,15 @@ fn read_bind_files(project: &Project) -> Result<BTreeMap<PathBuf, LocalFile>> {
     let paths = binds.filter_map(|volume| volume.source.as_deref().map(PathBuf::from));
     let mut all = BTreeMap::new();
     for path in paths.filter(|path| path.starts_with(&project.working_dir)) {
-        let Some(Attributes { mode, uid, gid }) =
-            files::small_file_attributes(&path, MAX_BIND_FILE_BYTES)
+        let Some(Stat {
+            mode,
+            owner: (uid, gid),
+            ..
+        }) = project.paths.small_file(&path, MAX_BIND_FILE_BYTES)
         else {
             continue;
         };
-        let content = Content(files::read_bytes(&path, MAX_BIND_FILE_BYTES)?);
+        let content = Content(project.paths.read(&path)?);
         let file = LocalFile {
             content,
             mode,

@@ -42,7 +42,7 @@ fn docker_project(text: &str) -> Project {
 async fn events(host: &FakeHost, text: &str, goal: &Goal) -> String {
     let plan = plan_of(host, &docker_project(text), goal).await.unwrap();
     let first = plan.events_without_steps().into_iter().cloned().collect();
-    let recorder = Recorder(Mutex::new((Translator::new(&plan), first)));
+    let recorder = Recorder(Mutex::new((Translator::new(&plan.outline()), first)));
     converge(&plan, host, &recorder).await.unwrap();
     let mut texts: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for event in recorder.0.into_inner().1 {

@@ -15,10 +15,9 @@ use crate::converge::{NoopObserver, Observer, OperationEvent, Phase, converge_wi
 use crate::model::Project;
 use crate::one_off::{RunOptions, one_off};
 use crate::plan::{Down, Goal, Plan, Stop, Up, plan};
-use crate::provider::ProgramRunner;
 use crate::provider::invocation::{Invocation, ProgramStatus};
 use crate::provider::metadata::Metadata;
-use crate::provider::variables::add_outputs;
+use crate::provider::{ProgramRunner, variables};
 
 /// Fake executables with scripted output, selected by a prefix of the command line.
 #[derive(Default)]
@@ -75,7 +74,8 @@ async fn run_providers(
         }
         let outcome = converge_with_providers(&plan, host, programs, &NoopObserver).await;
         outcome.result?;
-        warnings.extend(add_outputs(project, outcome.provider_outputs));
+        project.provider_outputs.extend(outcome.provider_outputs);
+        warnings.extend(variables::warnings(project));
     }
 }
 
@@ -197,7 +197,7 @@ services:
     let programs = FakePrograms::new(&[("cloud compose", &[URL])]);
     let outcome = converge_with_providers(&first_round, &host, &programs, &NoopObserver).await;
     outcome.result.unwrap();
-    add_outputs(&mut project, outcome.provider_outputs);
+    project.provider_outputs.extend(outcome.provider_outputs);
     let second_round = plan_of(&host, &project, &goal).await.unwrap();
     assert_plan(
         &second_round,

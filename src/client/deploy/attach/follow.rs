@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use orc_base::{Error, Kind, Result, Time};
-use orc_compose::state::labels;
+use orc_compose::state::{labels, names};
 use orc_host::Host;
 use orc_host::container::{Container, State};
 use orc_host::event::{Event, EventFilter, Subject};
@@ -20,8 +20,6 @@ use orc_terminal::out;
 use orc_terminal::prefix::Prefixes;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-
-use crate::containers::names;
 
 const QUEUE_CAPACITY: usize = 256;
 /// How long to wait for the next of the last lines of stopped containers.
@@ -67,6 +65,15 @@ pub struct LogFollower {
     next_runs: BTreeMap<String, Stream<LogLine>>,
     mode: Mode,
     printed_lines: u64,
+    /// What [`Self::next`] has received, until it has handled that. Callers cancel it at any time.
+    pending: Option<Pending>,
+}
+
+#[derive(Clone)]
+enum Pending {
+    /// The ID of a container whose log has ended.
+    Exit(String),
+    Event(Event),
 }
 
 /// The command that follows the containers.
@@ -123,6 +130,7 @@ impl LogFollower {
             next_runs: BTreeMap::new(),
             mode,
             printed_lines: 0,
+            pending: None,
         })
     }
 
@@ -232,12 +240,22 @@ impl LogFollower {
     /// container is running again, or its exit was already reported.
     pub async fn next(&mut self) -> Result<Option<Exited>> {
         loop {
+            if let Some(pending) = self.pending.clone() {
+                let exited = match &pending {
+                    Pending::Exit(id) => self.on_exit(id).await,
+                    Pending::Event(event) => self.on_event(event).await,
+                };
+                self.pending = None;
+                if matches!(pending, Pending::Exit(_)) || !matches!(exited, Ok(None)) {
+                    return exited;
+                }
+            }
             tokio::select! {
                 // Prefer log lines, so that a container's output is printed before its exit.
                 biased;
                 Some(message) = self.receiver.recv() => match message {
                     LogMessage::Line(id, line) => self.print_line(&id, &line),
-                    LogMessage::Ended(id) => return self.on_exit(&id).await,
+                    LogMessage::Ended(id) => self.pending = Some(Pending::Exit(id)),
                     LogMessage::Failed(id, error) => {
                         if error.kind() != Kind::NotFound {
                             if self.mode == Mode::Up {
@@ -246,16 +264,14 @@ impl LogFollower {
                             }
                             out::warning(&format!("cannot read the logs of {id}: {error}"));
                         }
-                        return self.on_exit(&id).await;
+                        self.pending = Some(Pending::Exit(id));
                     }
                 },
                 event = self.events.next() => {
                     let Some(event) = event else {
                         return Err(Error::unavailable("the daemon closed the event stream"));
                     };
-                    if let Some(exited) = self.on_event(&event?).await? {
-                        return Ok(Some(exited));
-                    }
+                    self.pending = Some(Pending::Event(event?));
                 }
             }
         }
@@ -336,8 +352,9 @@ impl LogFollower {
         let Some(followed) = self.followed.get_mut(id) else {
             return Ok(None);
         };
+        let inspected = self.host.inspect_container(id).await;
         followed.is_active = false;
-        let container = match self.host.inspect_container(id).await {
+        let container = match inspected {
             Ok(container) => container,
             // The container was removed, so its exit code is unknown.
             Err(error) if error.kind() == Kind::NotFound => {
@@ -356,13 +373,13 @@ impl LogFollower {
         if followed.reported_exit == Some(exit.finished_at) {
             return Ok(None);
         }
-        followed.reported_exit = Some(exit.finished_at);
         if self.mode == Mode::Up && followed.will_restart && followed.prints_logs {
             let options = options_after(last_line_at, self.mode);
             let next_run = self.host.logs(id, &options).await;
             self.next_runs
                 .extend(next_run.map(|lines| (id.to_owned(), lines)));
         }
+        followed.reported_exit = Some(exit.finished_at);
         if !followed.awaited {
             return Ok(None);
         }

@@ -1,6 +1,6 @@
 //! `up` in the foreground.
 //!
-//! There are two plans: containers are created first, with progress, and then started while their logs
+//! There are two jobs: containers are created first, with progress, and then started while their logs
 //! are shown. Ctrl-C stops them in order, and a second one kills them.
 
 use std::collections::BTreeSet;
@@ -9,30 +9,23 @@ use std::time::Duration;
 
 use orc_base::os::{Signal, SignalKind, signal};
 use orc_base::{Result, Time};
-use orc_commands::ufw;
-use orc_compose::converge::NoopObserver;
 use orc_compose::events::{ResourceEvent, Status};
-use orc_compose::plan::{BuildPolicy, Goal, Kill, Plan, PullPolicy, Recreate, Stop, Up};
-use orc_compose::record::Outcome;
-use orc_compose::state::labels;
-use orc_compose::state::observe::Observed;
+use orc_compose::job::reply::Reply;
+use orc_compose::job::request::Change;
+use orc_compose::plan::{Kill, Stop, Up};
+use orc_compose::state::{labels, names};
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::stream::LogOptions;
 use orc_terminal::color::Ansi;
 use orc_terminal::prefix::Prefixes;
 use orc_terminal::progress::Mode;
 use orc_terminal::{escape, out};
-use parking_lot::Mutex;
 
 use crate::attach::follow::{self, Exited, LogFollower, ServiceSelection};
-use crate::attach::hook_output::HookOutput;
 use crate::attach::menu::{self, Key, Menu};
-use crate::containers::names;
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::lock::ProjectLock;
-use crate::deploy::release;
-use crate::deploy::up::deploy;
-use crate::routes;
+use crate::context::ProjectContext;
+use crate::submit::Submission;
+use crate::submit::screen::Screen;
 use crate::watch::switch::WatchSwitch;
 
 /// How long to wait for in-flight container starts before stopping the project.
@@ -139,49 +132,22 @@ impl<'a> Foreground<'a> {
         })
     }
 
-    /// Brings the project up and follows its logs. `lock` is released once the containers are created.
+    /// Starts the containers that `locked` has created, and follows their logs: those of a rolling update from `since`.
     pub async fn run(
         mut self,
-        up: Up,
-        observed: Observed,
+        locked: ProjectContext<'_>,
+        start: Up,
+        (starts, since): (&BTreeSet<String>, Option<Time>),
         services: ServiceSelection,
-        lock: ProjectLock,
     ) -> Result<Exit> {
         // Dependencies of the named services keep running at the end.
-        let named_services = up.services.clone();
-        let (up, observed) = tokio::select! {
-            refreshed = self.context.refresh_images(up, observed, "up") => refreshed?,
-            () = self.signals.next() => return Ok(Exit::Interrupted),
-        };
-        let started_at = self.context.connection.now();
-        let is_rolling = self.context.has_rolling_update(&up, &observed)?;
-        let create = Up {
-            // A rolling update proceeds in batches: each batch must be running before the next is replaced.
-            start: is_rolling,
-            wait: false,
-            ..up.clone()
-        };
-        tokio::select! {
-            created = deploy(self.context, &create, observed, "up") => created?,
-            () = self.signals.next() => return self.abort_update().await,
-        }
-        // The second plan observes the created containers, so it only starts them.
-        let start = Up {
-            recreate: Recreate::Never,
-            recreate_dependencies: Recreate::Never,
-            pull: Some(PullPolicy::Never),
-            build: BuildPolicy::Never,
-            remove_orphans: false,
-            // A rolling update has already run them.
-            rerun_completed: up.rerun_completed && !is_rolling,
-            ..up
-        };
-        let plan = self.context.plan(&Goal::Up(start)).await?;
-        drop(lock);
+        let named_services = start.services.clone();
         let mut follower = self.follower(services).await?;
-        let since = is_rolling.then_some(started_at);
-        self.attach(&mut follower, &plan, since).await?;
-        match self.run_attached(&mut follower, &plan).await? {
+        self.attach(&mut follower, starts, since).await?;
+        match self
+            .run_attached(&mut follower, locked, start, starts)
+            .await?
+        {
             StopReason::Detached => Ok(Exit::Code(0)),
             StopReason::AllExited => Ok(Exit::Code(self.service_exit_code().await?.unwrap_or(0))),
             StopReason::Interrupted => {
@@ -191,13 +157,8 @@ impl<'a> Foreground<'a> {
             }
             StopReason::Aborted(exited) => {
                 self.announce_stop("Aborting on container exit...");
-                if exited.0 != 0 {
-                    release::set_outcome(
-                        self.context,
-                        |latest| Some(latest.number) == self.revision,
-                        Outcome::Failed,
-                    )
-                    .await;
+                if let Some(number) = self.revision.filter(|_| exited.0 != 0) {
+                    self.context.submit(Change::Abort(number)).await?;
                 }
                 self.stop(&mut follower, named_services).await?;
                 Ok(Exit::Code(
@@ -215,15 +176,6 @@ impl<'a> Foreground<'a> {
         } else {
             out::note(reason);
         }
-    }
-
-    /// Rolls back canaries. A second signal leaves that to the daemon.
-    async fn abort_update(&mut self) -> Result<Exit> {
-        tokio::select! {
-            aborted = self.context.target.on_interrupt(self.context) => aborted?,
-            () = self.signals.next() => {}
-        }
-        Ok(Exit::Interrupted)
     }
 
     async fn follower(&self, services: ServiceSelection) -> Result<LogFollower> {
@@ -246,10 +198,9 @@ impl<'a> Foreground<'a> {
     async fn attach(
         &self,
         follower: &mut LogFollower,
-        plan: &Plan,
+        to_start: &BTreeSet<String>,
         since: Option<Time>,
     ) -> Result<()> {
-        let to_start: BTreeSet<&str> = plan.started().collect();
         let from_now = LogOptions {
             follow: true,
             tail: since.is_none().then_some(0),
@@ -287,25 +238,18 @@ impl<'a> Foreground<'a> {
         Ok(containers)
     }
 
-    /// Executes the start plan and prints logs, until something ends the attached phase.
+    /// Starts the containers and prints logs, until something ends the attached phase.
     async fn run_attached(
         &mut self,
         follower: &mut LogFollower,
-        plan: &Plan,
+        locked: ProjectContext<'_>,
+        up: Up,
+        to_start: &BTreeSet<String>,
     ) -> Result<StopReason> {
-        let context = self.context;
-        let display = context.options.display("up").for_plan(plan);
-        let hooks = HookOutput {
-            project: &context.project.name,
-            plan,
-            prefixes: Mutex::new(follower.prefixes()),
-            inner: if display.shows_compose_events() {
-                &display
-            } else {
-                &NoopObserver
-            },
-        };
-        let mut start = std::pin::pin!(context.execute_with(plan, &hooks));
+        let mut screen = Screen::new(&locked);
+        (screen.prefixes, screen.hides_steps) = (Some(follower.prefixes()), true);
+        let mut submission = Submission::new(&locked, Change::StartAttached(up), screen).await?;
+        let mut start = std::pin::pin!(submission.run());
         let mut started = false;
         let mut menu = Menu::open(self.options.menu)?;
         let reason = loop {
@@ -317,32 +261,29 @@ impl<'a> Foreground<'a> {
                 break StopReason::AllExited;
             }
             let exited = tokio::select! {
-                result = &mut start, if !started => {
-                    result?;
-                    started = true;
-                    ufw::warn_project(&*self.context.host, &self.context.project.name).await;
-                    self.revision = release::set_outcome(context, |latest| latest.outcome == Outcome::Created, Outcome::Succeeded).await;
-                    routes::print(self.context, false).await;
-                    self.catch_up(follower, plan).await?
-                }
-                exited = follower.next() => exited?,
-                error = self.watch.run(), if started => {
-                    out::warning(&format!("{error}; watch is disabled"));
-                    None
-                }
-                () = self.signals.next() => break StopReason::Interrupted,
-                key = menu::next(&mut menu), if started => {
-                    match key {
-                        Key::Detach => break StopReason::Detached,
-                        Key::Enter => menu::print_blank_line(),
-                        Key::Watch => self
-                            .watch
-                            .toggle()
-                            .unwrap_or_else(|error| out::warning(&error.to_string())),
-                    }
-                    None
-                }
-            };
+                            result = &mut start, if !started => {
+                                if let Reply::Revision(number) = result? { self.revision = number; }
+            started = true;
+            self.catch_up(follower, to_start).await?
+                            }
+                            exited = follower.next() => exited?,
+                            error = self.watch.run(), if started => {
+                                out::warning(&format!("{error}; watch is disabled"));
+                                None
+                            }
+                            () = self.signals.next() => break StopReason::Interrupted,
+                            key = menu::next(&mut menu), if started => {
+                                match key {
+                                    Key::Detach => break StopReason::Detached,
+                                    Key::Enter => menu::print_blank_line(),
+                                    Key::Watch => self
+                                        .watch
+                                        .toggle()
+                                        .unwrap_or_else(|error| out::warning(&error.to_string())),
+                                }
+                                None
+                            }
+                        };
             if let Some(exited) = exited.filter(|exited| self.options.aborts(exited)) {
                 break StopReason::Aborted(exited);
             }
@@ -358,8 +299,11 @@ impl<'a> Foreground<'a> {
 
     /// Follows the started containers whose start event has not arrived yet. Returns the exit of one that has
     /// already exited, if any.
-    async fn catch_up(&self, follower: &mut LogFollower, plan: &Plan) -> Result<Option<Exited>> {
-        let to_start: BTreeSet<&str> = plan.started().collect();
+    async fn catch_up(
+        &self,
+        follower: &mut LogFollower,
+        to_start: &BTreeSet<String>,
+    ) -> Result<Option<Exited>> {
         let mut exited = None;
         for container in self.containers().await? {
             if to_start.contains(container.name.as_str()) && !container.details.is_scheduled {
@@ -371,7 +315,7 @@ impl<'a> Foreground<'a> {
 
     /// Stops the containers in dependency order. A second signal kills them.
     async fn stop(&mut self, follower: &mut LogFollower, services: Vec<String>) -> Result<()> {
-        let goal = Goal::Stop(Stop {
+        let stop = Change::Stop(Stop {
             services: services.clone(),
             timeout: self.options.timeout,
         });
@@ -380,17 +324,16 @@ impl<'a> Foreground<'a> {
         if matches!(context.options.progress, Mode::Auto | Mode::Tty) {
             context.options.progress = Mode::Plain;
         }
-        let plan = context.plan(&goal).await?;
-        tokio::select! {
-            stopped = stop_with_logs(&context, &plan, follower) => return stopped,
+        tokio::select! { stopped = stop_with_logs(&context, stop, follower) => return stopped,
             () = self.signals.next() => {}
         }
-        let goal = Goal::Kill(Kill {
-            services,
-            ..Kill::default()
-        });
-        let plan = context.plan(&goal).await?;
-        context.execute(&plan, "kill").await
+        context
+            .submit(Change::Kill(Kill {
+                services,
+                ..Kill::default()
+            }))
+            .await
+            .map(drop)
     }
 
     async fn service_exit_code(&self) -> Result<Option<i32>> {
@@ -408,17 +351,13 @@ impl<'a> Foreground<'a> {
 
 async fn stop_with_logs(
     context: &ProjectContext<'_>,
-    plan: &Plan,
+    stop: Change,
     follower: &mut LogFollower,
 ) -> Result<()> {
-    let display = context.options.display("stop").for_plan(plan);
-    let hooks = HookOutput {
-        project: &context.project.name,
-        plan,
-        prefixes: Mutex::new(follower.prefixes()),
-        inner: &display,
-    };
-    let mut stop = std::pin::pin!(context.execute_with(plan, &hooks));
+    let mut screen = Screen::new(context);
+    screen.prefixes = Some(follower.prefixes());
+    let mut submission = Submission::new(context, stop, screen).await?;
+    let mut stop = std::pin::pin!(submission.run());
     loop {
         tokio::select! {
             stopped = &mut stop => {

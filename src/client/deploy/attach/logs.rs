@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use orc_base::{Kind, Result, Time};
+use orc_compose::state::names;
 use orc_host::container::ContainerFilter;
 use orc_host::stream::{LogLine, LogOptions, Stream};
 use orc_terminal::out;
@@ -12,8 +13,7 @@ use orc_terminal::prefix::Prefixes;
 
 use crate::attach::follow::{LogFollower, Mode, ServiceSelection};
 use crate::containers;
-use crate::containers::names;
-use crate::deploy::execute::ProjectContext;
+use crate::context::ProjectContext;
 
 /// Shows the logs of `services`, or of all. `index` selects one replica. All lines go to standard
 /// output.

@@ -22,9 +22,7 @@ use orc_swarm::names::NamespacedName;
 use orc_terminal::{escape, out};
 use serde_json::{Value, json};
 
-use crate::backup::objects::{
-    POLL_INTERVAL, TIMEOUT, connect_api, create, exists, find, merge, pods, text,
-};
+use crate::backup::objects::{POLL_INTERVAL, TIMEOUT, create, exists, find, merge, pods, text};
 use crate::backup::session::{Finished, Session};
 use crate::connection::Connection;
 
@@ -294,12 +292,12 @@ impl MountedClaims {
         let Some(namespace) = claims.first().map(|claim| claim.target().namespace) else {
             return Ok(Self::default());
         };
-        let (api, mut staged) = (connect_api(connection).await?, Vec::new());
-        unmount(&api, &namespace).await?;
+        let (api, mut staged) = (connection.objects().await?, Vec::new());
+        unmount(&*api, &namespace).await?;
         for claim in claims {
-            let result = Box::pin(claim.stage(connection, &api, session)).await;
+            let result = Box::pin(claim.stage(connection, &*api, session)).await;
             if result.is_err()
-                && let Err(error) = unmount(&api, &namespace).await
+                && let Err(error) = unmount(&*api, &namespace).await
             {
                 out::warning(&error.to_string());
             }
@@ -332,7 +330,7 @@ impl MountedClaims {
                 )));
             }
         }
-        unmount(&connect_api(connection).await?, &namespace).await
+        unmount(&*connection.objects().await?, &namespace).await
     }
 }
 

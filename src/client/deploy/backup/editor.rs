@@ -5,19 +5,11 @@
 
 use orc_base::{Error, Result};
 use orc_compose::model::protection::BACKUP;
-use orc_compose::plan::{Goal, Up};
 use orc_compose::record::definition::{members_mut, remove};
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{ItemKind, Manifest, ProjectDefinition, Scope};
 use orc_terminal::out;
 use serde_json::Value;
-
-use crate::connection::Connection as _;
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::up;
-use crate::handover::replicas;
-use crate::scoped::confined::ConfinedConnection;
-use crate::stack::deployment;
 
 const HARMLESS_KEYS: [&str; 34] = [
     "cap_drop",
@@ -158,44 +150,6 @@ pub fn rename_anonymous_volumes(manifest: &mut Manifest) -> Result<()> {
     }
     manifest.replicas = serde_json::to_value(all)?;
     Ok(())
-}
-
-async fn confine<'a>(
-    context: &ProjectContext<'a>,
-    connection: &'a ConfinedConnection,
-) -> Result<ProjectContext<'a>> {
-    let mut confined = context.clone();
-    (confined.connection, confined.host) = (connection, connection.host().await?);
-    Ok(confined)
-}
-
-/// Fails if an editor may not run the project now.
-pub(super) async fn check(context: &ProjectContext<'_>) -> Result<()> {
-    let connection = ConfinedConnection::open(context.connection, &context.project.name).await?;
-    deployment::check_admission(&confine(context, &connection).await?).await
-}
-
-pub(super) async fn start(
-    context: &ProjectContext<'_>,
-    release: &ProjectDefinition,
-    options: Up,
-) -> Result<()> {
-    let name = &context.project.name;
-    let connection = ConfinedConnection::open(context.connection, name).await?;
-    let confined = confine(context, &connection).await?;
-    // The restore has fetched the images. An editor lists only those in use, and so would pull their tags again.
-    let options = Up {
-        refreshed: true,
-        ..options
-    };
-    let mut observed = confined.observe().await?;
-    observed.inherited_volumes = replicas::read(context.connection, name).await?;
-    Box::pin(up::deploy(&confined, &options, observed, "restore")).await?;
-    confined.finish(&Goal::Up(options)).await?;
-    replicas::remove_entries(context.connection, name, |service| {
-        release.images.contains_key(service)
-    })
-    .await
 }
 
 #[test]

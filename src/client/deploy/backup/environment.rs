@@ -9,6 +9,7 @@ use orc_base::{Error, Result, os};
 use orc_compose::load::files::{join, relative};
 use orc_compose::model::Project;
 use orc_compose::record::data::{DataSource, overlaps};
+use orc_compose::record::paths::{is_database, written_volumes};
 use orc_compose::state::labels;
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{Item, ItemKind, ProjectDefinition, Scope};
@@ -19,12 +20,8 @@ use serde_json::Value;
 
 use crate::backup::directory::ProjectDirectory;
 use crate::backup::session::Session;
-use crate::data::inventory;
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::record;
-use crate::files::is_database;
-use crate::protection::definition;
-use crate::protection::environment::written_volumes;
+use crate::context::ProjectContext;
+use crate::protection::settings;
 
 /// Lists the bind sources that clones have filled, which are therefore data.
 const CLONED_PATHS: &str = "./.orc/cloned";
@@ -34,14 +31,14 @@ pub async fn check_separate(
     original: &ProjectContext<'_>,
     copy: &ProjectContext<'_>,
 ) -> Result<()> {
-    let id = record::read_or_empty(original).await?.id;
+    let id = original.record_or_empty().await?.id;
     // Two managers of a cluster have the same record.
-    let seen = record::read_at(
-        copy.connection,
-        &original.project.name,
-        copy.target.location(),
-    )
-    .await;
+    let seen = copy
+        .connection
+        .projects()
+        .await?
+        .record(&original.project.name, copy.location)
+        .await;
     let is_same_server = original.host.info().await?.id == copy.host.info().await?.id
         || !id.is_empty() && seen.is_ok_and(|record| record.id == id);
     let own = copy.project;
@@ -73,7 +70,7 @@ pub async fn check_separate(
             || !is_data(own, path) && git_lists(path, &[]) == Some(true)
     };
     let paths = Vec::from_iter(paths.filter(|path| !is_code(path)).map(real));
-    let mounted = inventory::list(original).await?;
+    let mounted = original.data().await?;
     let shared = mounted
         .iter()
         .map(|mount| mount.place())
@@ -194,7 +191,7 @@ pub fn rewrite(snapshot: &mut Session, own: &Project) -> Result<()> {
         });
         replicas.extend((!all.is_empty()).then(|| (mapping.rename(&service), all)));
     }
-    let mut definition = definition::describe(own, original.cluster)?;
+    let mut definition = settings::describe(own, original.cluster)?;
     definition.files.clear();
     let manifest = &mut snapshot.manifest;
     manifest.scope = Scope::Project(definition.into());

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use orc_base::{Context, Error, Result};
+use orc_compose::job::request::{Change, RestoreStep};
+use orc_compose::record::Location;
 use orc_kube::kinds::{self, NAMESPACE};
-use orc_kube::{Object, Objects as _, Reason, Scope, Target, WriteOptions};
+use orc_kube::{Object, Reason, Scope, Target, WriteOptions};
 use orc_swarm::keys::ALLOWED_PORTS;
 use orc_terminal::{escape, out};
 use serde_json::Value;
 
-use crate::backup::editor;
-use crate::backup::objects::{connect_api, find, violates_pod_security};
-use crate::deploy::execute::ProjectContext;
-use crate::target::location::Location;
+use crate::backup::objects::{find, violates_pod_security};
+use crate::context::ProjectContext;
 
 const POD_SECURITY: &str = "pod-security.kubernetes.io/";
 
@@ -70,13 +70,13 @@ pub(super) async fn apply(
     if guards.is_empty() {
         return Ok(());
     }
-    if context.target.location() == Location::Host {
+    if context.location == Location::Host {
         out::warning(
             "the Pod Security level, network policies and quotas of the original's namespace do not apply on a single host",
         );
         return Ok(());
     }
-    let api = connect_api(context.connection).await?;
+    let api = context.connection.objects().await?;
     for guard in guards {
         let title = escape::line(&format!("{} {}", guard.kind(), guard.name())).to_string();
         let kind = kinds::by_kind(guard.text(&["apiVersion"]), guard.kind())
@@ -121,7 +121,7 @@ pub(super) async fn check_pod_security(
     context: &ProjectContext<'_>,
     images: &BTreeMap<String, String>,
 ) -> Result<()> {
-    if context.target.location() == Location::Host {
+    if context.location == Location::Host {
         return Ok(());
     }
     let target = Target::new(
@@ -129,7 +129,7 @@ pub(super) async fn check_pod_security(
         "",
         &orc_swarm::names::label(&context.project.name),
     );
-    let namespace = async { find(&connect_api(context.connection).await?, &target).await }.await;
+    let namespace = async { find(&*context.connection.objects().await?, &target).await }.await;
     if namespace
         .ok()
         .flatten()
@@ -139,17 +139,14 @@ pub(super) async fn check_pod_security(
     }
     // Its files are not in place yet.
     let mut project = context.project.clone();
-    (project.secrets, project.configs) = Default::default();
     for (name, service) in &mut project.services {
-        (
-            service.secrets,
-            service.configs,
-            service.volumes,
-            service.route,
-        ) = Default::default();
         service.image = images.get(name).cloned().or(service.image.take());
     }
-    match editor::check(&context.with_project(&project)).await {
+    match context
+        .with_project(&project)
+        .submit(Change::Restore(RestoreStep::Admit { is_bare: true }))
+        .await
+    {
         Err(error) if violates_pod_security(&error.to_string()) => Err(error),
         _ => Ok(()),
     }

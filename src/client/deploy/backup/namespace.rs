@@ -18,8 +18,8 @@ use crate::backup::namespace_guards::{Existing, outside_addresses, reason_to_ski
 use crate::backup::namespace_isolation::isolate;
 use crate::backup::namespace_preflight::{self, workloads};
 use crate::backup::objects::{
-    POLL_INTERVAL, TIMEOUT, builtin_target, connect_api, create, exists, find, is_workload,
-    pod_spec, pods, target, text, title,
+    POLL_INTERVAL, TIMEOUT, builtin_target, create, exists, find, is_workload, pod_spec, pods,
+    target, text, title,
 };
 use crate::backup::series::{Phase, RestoreJournal};
 use crate::backup::session::Session;
@@ -48,7 +48,7 @@ impl NamespaceRestore<'_> {
     pub async fn run(&self, connection: &dyn Connection, session: &Session) -> Result<()> {
         let (membership, namespace) = (connection.membership().await?, self.namespace);
         connect::ensure_cluster(&*membership).await?;
-        let api = connect_api(connection).await?;
+        let api = connection.objects().await?;
         let mut objects = Vec::from_iter(
             session
                 .manifest
@@ -56,21 +56,21 @@ impl NamespaceRestore<'_> {
                 .iter()
                 .filter_map(|object| self.prepare(object.clone())),
         );
-        let has_objects = self.check(&api, &objects).await?;
+        let has_objects = self.check(&*api, &objects).await?;
         objects = self
-            .without_guards(&api, objects, has_objects, &session.manifest.objects)
+            .without_guards(&*api, objects, has_objects, &session.manifest.objects)
             .await?;
         let record = async |phase| match &self.journal {
             Some(journal) => journal.record(connection, true, phase).await,
             None => Ok(()),
         };
         let volumes = self
-            .plan_volumes(connection, &api, session, &mut objects)
+            .plan_volumes(connection, &*api, session, &mut objects)
             .await?;
-        namespace_preflight::check(&api, namespace, &mut objects, &volumes.claims)
+        namespace_preflight::check(&*api, namespace, &mut objects, &volumes.claims)
             .await
             .context(|| "nothing was changed")?;
-        self.remove_abandoned(&api, &volumes.claims).await?;
+        self.remove_abandoned(&*api, &volumes.claims).await?;
         record(Phase::Copying).await?;
         volumes.create_local(connection, session).await?;
         // Workloads and custom objects come last, so that nothing provisions an empty volume first.
@@ -86,22 +86,24 @@ impl NamespaceRestore<'_> {
             for object in &objects {
                 if builtin_target(object).is_some() && !is_workload(object) && !is_storage(object) {
                     // It is applied again below, which reports a failure.
-                    let _ = create(&api, object.clone()).await;
+                    let _ = create(&*api, object.clone()).await;
                 }
             }
         }
         let mounted = MountedClaims::prepare(connection, session, volumes.mounted).await?;
         record(Phase::Replacing).await?;
-        let replaced = self.retain_volumes(&api, &objects, &volumes.claims).await?;
+        let replaced = self
+            .retain_volumes(&*api, &objects, &volumes.claims)
+            .await?;
         let removed =
-            tokio::time::timeout(TIMEOUT, self.remove_old(&api, &objects, &volumes.claims)).await;
+            tokio::time::timeout(TIMEOUT, self.remove_old(&*api, &objects, &volumes.claims)).await;
         removed.map_err(|_| Error::timeout(format!("the old workloads and claims of namespace {namespace} are still there after {TIMEOUT:?}")))??;
         mounted.install(connection).await?;
-        self.set_aside(connection, &api, replaced).await;
+        self.set_aside(connection, &*api, replaced).await;
         let mut errors = Vec::new();
         for object in objects {
             let (title, is_storage) = (title(&object), is_storage(&object));
-            match create(&api, object).await.context(|| title.clone()) {
+            match create(&*api, object).await.context(|| title.clone()) {
                 Ok(()) => out::note(&format!("{title} applied")),
                 Err(error) if is_storage => return Err(error),
                 Err(error) => errors.push(error),

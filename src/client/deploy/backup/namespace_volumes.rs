@@ -25,7 +25,6 @@ use crate::backup::objects::{builtin_target, exists, find, merge, pod_spec, text
 use crate::backup::series::RestoreJournal;
 use crate::backup::session::{Session, can_run_tasks, choose_node, follow};
 use crate::connection::Connection;
-use crate::target::location::active_node;
 
 const EMPTY_TAR: &[u8] = &[0; 1024];
 
@@ -68,7 +67,9 @@ impl NamespaceRestore<'_> {
     ) -> Result<Volumes> {
         let (nodes, local) = (
             connection.membership().await?.nodes().await?,
-            active_node(connection).await?.name,
+            orc_compose::state::target::active_node(&*connection.membership().await?)
+                .await?
+                .name,
         );
         let listed = api
             .list(&Scope::all(&NODE), &ListOptions::default())

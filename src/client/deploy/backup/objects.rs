@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use orc_apply::{connect, custom, kubeconfig, send};
+use orc_apply::{custom, send};
 use orc_base::{Error, Result};
 use orc_kube::kinds::{self, CRD, POD};
 use orc_kube::{
@@ -21,20 +21,10 @@ const POD_SPECS: [&str; 3] = [
     "/spec/jobTemplate/spec/template/spec",
 ];
 
-pub(super) async fn connect_api(
-    connection: &dyn Connection,
-) -> Result<orc_kube::remote::RemoteObjects> {
-    let membership = connection.membership().await?;
-    let config =
-        connect::with_forwarded_server(connect::local_config(&*membership).await?, &*membership)
-            .await?;
-    connect::objects(&kubeconfig::access(&config.config, None)?).await
-}
-
 /// The Secrets of a project's namespace.
 pub(super) async fn secrets(connection: &dyn Connection, project: &str) -> Result<Vec<Object>> {
-    let api = connect_api(connection).await?;
-    Ok(orc_swarm::registry::list_for(&api, &orc_swarm::names::label(project)).await?)
+    let api = connection.objects().await?;
+    Ok(orc_swarm::registry::list_for(&*api, &orc_swarm::names::label(project)).await?)
 }
 
 pub(super) fn pod_spec(object: &Value) -> Option<&'static str> {

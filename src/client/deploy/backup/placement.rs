@@ -4,7 +4,9 @@ use std::path::Path;
 
 use orc_base::{Error, Kind, Result, Time, os};
 use orc_compose::model::service::{Service, ServiceVolume};
+use orc_compose::record::Location;
 use orc_compose::record::data::{DataMount, DataSource};
+use orc_compose::record::paths::{self as project_paths, is_database};
 use orc_compose::state::labels;
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition, Scope};
@@ -20,12 +22,8 @@ use orc_terminal::{escape, out};
 
 use crate::backup::claims::{self, Claim};
 use crate::backup::directory::ProjectDirectory;
-use crate::backup::objects::connect_api;
 use crate::backup::session::{can_run_tasks, choose_node};
-use crate::data::inventory;
-use crate::deploy::execute::ProjectContext;
-use crate::files::{is_database, names};
-use crate::target::location::{Location, active_node};
+use crate::context::ProjectContext;
 
 pub(super) struct Request<'a> {
     pub(super) directory: &'a Path,
@@ -50,12 +48,9 @@ pub(super) struct Placement {
 }
 
 pub(super) async fn is_deployed(context: &ProjectContext<'_>) -> Result<bool> {
-    Ok(match context.target.location() {
-        Location::Host => !context.target.containers(context, &[]).await?.is_empty(),
-        Location::Cluster => !crate::stack::services::deployed(context)
-            .await?
-            .services
-            .is_empty(),
+    Ok(match context.location {
+        Location::Host => !context.containers(&[]).await?.is_empty(),
+        Location::Cluster => !context.deployed().await?.services.is_empty(),
     })
 }
 
@@ -84,12 +79,12 @@ impl<'a> Planner<'a> {
         manifest: &'a Manifest,
     ) -> Result<Self> {
         let (connection, mut definition) = (context.connection, definition.clone());
-        definition.cluster = context.target.location() == Location::Cluster;
+        definition.cluster = context.location == Location::Cluster;
         for (relative, path) in &mut definition.paths {
             let absolute = ProjectDirectory(request.directory).path(relative);
             (path.path, path.volume) = (
                 os::daemon_path(&absolute),
-                names::volume(context.project, &absolute),
+                project_paths::volume(context.project, &absolute),
             );
         }
         let identity = os::file_id(&request.directory.metadata()?);
@@ -110,7 +105,7 @@ impl<'a> Planner<'a> {
             request,
             items: &manifest.items,
             replicas: serde_json::from_value(manifest.replicas.clone())?,
-            data: inventory::list(context).await?,
+            data: context.data().await?,
             context,
             definition,
             local_node: String::new(),
@@ -120,7 +115,9 @@ impl<'a> Planner<'a> {
         if planner.definition.cluster {
             let membership = connection.membership().await?;
             (planner.local_node, planner.nodes) = (
-                active_node(connection).await?.name,
+                orc_compose::state::target::active_node(&*connection.membership().await?)
+                    .await?
+                    .name,
                 membership.nodes().await?,
             );
             planner.copies = membership.volume_copies().await?;
@@ -275,8 +272,8 @@ impl<'a> Planner<'a> {
             force: self.request.force,
             keep_as: self.request.kept_at.map(|time| self.kept_name(index, time)),
         };
-        let api = connect_api(self.context.connection).await?;
-        claim.check(&api).await.map(Some)
+        let api = self.context.connection.objects().await?;
+        claim.check(&*api).await.map(Some)
     }
 
     /// Otherwise the next `up` in the project's real directory would return to the data that was not restored.
@@ -553,7 +550,8 @@ impl<'a> Planner<'a> {
         let (host, project) = (&self.context.host, &self.definition.name);
         let is_foreign = |user: &&Container| {
             // A restore of single volumes stops only the services.
-            let stays = !self.request.only.is_empty() && crate::containers::names::is_one_off(user);
+            let stays =
+                !self.request.only.is_empty() && orc_compose::state::names::is_one_off(user);
             user.spec.sandbox.is_none()
                 && (stays || user.labels.get(labels::PROJECT) != Some(project))
         };

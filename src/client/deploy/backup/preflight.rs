@@ -7,6 +7,7 @@ use std::path::Path;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::{Context, Error, Kind, Result};
 use orc_compose::load::sops::Encrypted;
+use orc_compose::record::Location;
 use orc_compose::record::definition::PRIVATE_DIR;
 use orc_compose::state::labels;
 use orc_host::backup::{Item, Manifest, ProjectDefinition};
@@ -15,9 +16,7 @@ use orc_host::swarm::{STACK, SourceKind};
 use orc_host::volume::project_files::PathKind;
 use orc_terminal::out;
 
-use crate::data::paths;
-use crate::deploy::execute::ProjectContext;
-use crate::target::location::Location;
+use crate::context::ProjectContext;
 
 pub(super) const NOT_STARTABLE: &str = "nothing was changed, because the project could not start (`--no-start` restores only its data)";
 
@@ -53,7 +52,7 @@ pub(super) async fn check(context: &ProjectContext<'_>, manifest: &Manifest) -> 
     );
     // Each is the port, its protocol, its user, and its address unless it has all.
     let mut ports = Vec::new();
-    if context.target.location() == Location::Cluster {
+    if context.location == Location::Cluster {
         let cluster = context.services().await?;
         volumes.extend(
             context
@@ -167,12 +166,13 @@ async fn check_paths(context: &ProjectContext<'_>) -> Vec<Error> {
             .filter_map(|mount| Some((Path::new(mount.source.as_ref()?), mount))),
     );
     for (path, mount) in &binds {
-        if context.target.location() == Location::Host
+        if context.location == Location::Host
             && !project.relative_binds.contains(*path)
             && binds
                 .iter()
                 .all(|(parent, other)| other.read_only || !path.starts_with(parent))
-            && paths::inspect(context, "", path)
+            && context
+                .inspect_path("", path)
                 .await
                 .is_some_and(|state| state.kind == PathKind::Missing)
         {
@@ -201,7 +201,7 @@ async fn check_names(context: &ProjectContext<'_>) -> Vec<Error> {
         .values()
         .filter_map(|service| service.container_name.as_ref())
     {
-        if context.target.location() == Location::Host
+        if context.location == Location::Host
             && context
                 .host
                 .inspect_container(name)

@@ -12,41 +12,38 @@ use std::time::Duration;
 
 use orc_archive::project::kind;
 use orc_base::failpoint::failpoint;
-use orc_base::{Context, Error, Kind, Name, Result, fs, os};
+use orc_base::{Context, Error, Name, Result, fs, os};
+use orc_compose::job::reply::Deployment;
+use orc_compose::job::request::{
+    Change, InheritedLogins, JournalStep, RestoreStep, RestoredRelease, Staged,
+};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
 use orc_compose::output::render;
-use orc_compose::plan::{BuildPolicy, Down, Goal, Start, Stop, Up};
+use orc_compose::plan::{BuildPolicy, Up};
+use orc_compose::record::Location;
 use orc_compose::record::definition::PRIVATE_DIR;
 use orc_host::backup::{self, Item, ItemKind, ProjectDefinition, Scope};
-use orc_host::journal::Entry;
+use orc_host::journal::{Access, Entry};
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::snapshot::{Destination, Source};
+use orc_swarm::registry;
 use orc_terminal::{escape, out};
 
 use crate::backup::claims::{Claim, MountedClaims};
 use crate::backup::directory::{ProjectDirectory, selecting_files};
-use crate::backup::placement::{Placement, Planner, Request, is_deployed};
+use crate::backup::placement::{Placement, Planner, Request};
 use crate::backup::preflight::NOT_STARTABLE;
 use crate::backup::series::{Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
-use crate::backup::{editor, guards, images, objects, preflight};
+use crate::backup::{guards, images, objects, preflight};
 use crate::connection::Connection;
-use crate::data::journal;
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::options::{RunOptions, environment};
-use crate::deploy::{record, up};
-use crate::handover::replicas;
-use crate::protection::settings;
-use crate::providers;
-use crate::stack::credentials::Inherited;
-use crate::target::location::{self, Deployment, Location};
-use crate::target::select;
+use crate::context::ProjectContext;
+use crate::options::{RunOptions, environment};
+use crate::select;
 
 const INCOMPLETE: &str =
     "the project is stopped, and its data is incomplete until you repeat the command with --force";
-/// How often, a second apart, to try replacing data that a stopping task still uses.
-const INSTALL_ATTEMPTS: usize = 60;
 
 /// In a clone's directory. It has the ID of the clone, which is all that `force` may replace.
 const MARKER_FILE: &str = ".orc-clone";
@@ -113,24 +110,26 @@ impl Restore {
     }
 
     async fn record(&self, context: &ProjectContext<'_>, phase: Phase) -> Result<()> {
-        if phase == Phase::Done {
-            crate::handover::docker::clear(context).await?;
-        }
+        let step = match &self.journal {
+            Some(journal) => journal.step(phase),
+            // The next verification removes what is left of this one.
+            None if self.verifies_within.is_some() => return Ok(()),
+            None if phase == Phase::Done => JournalStep::Finish,
+            None if phase == Phase::Copying && !self.is_new_clone() => return Ok(()),
+            None => JournalStep::Begin(Entry::Clone),
+        };
+        context.submit(Change::Journal(step)).await?;
         match &self.journal {
             Some(journal) => {
                 journal
                     .record(
                         context.connection,
-                        context.target.location() == Location::Cluster,
+                        context.location == Location::Cluster,
                         phase,
                     )
                     .await
             }
-            // The next verification removes what is left of this one.
-            None if self.verifies_within.is_some() => Ok(()),
-            None if phase == Phase::Done => journal::finish(context).await,
-            None if phase == Phase::Copying && !self.is_new_clone() => Ok(()),
-            None => journal::begin(context, Entry::Clone).await,
+            None => Ok(()),
         }
     }
 
@@ -146,7 +145,8 @@ impl Restore {
             .then(|| pending.map_or(context.connection.now(), |pending| pending.started));
         // The clone's name may have gone to another project since.
         let is_foreign = self.clone_id.is_some()
-            && record::read_or_empty(context)
+            && context
+                .record_or_empty()
                 .await?
                 .revisions
                 .last()
@@ -216,7 +216,7 @@ impl Restore {
         if !self.start {
             return Ok(());
         }
-        if context.target.location() == Location::Host {
+        if context.location == Location::Host {
             return Err(Error::denied(format!(
                 "{origin}, so it can run only on a cluster"
             )));
@@ -228,72 +228,52 @@ impl Restore {
         ProjectDirectory(&self.directory).write_files(&deployed)?;
         let mut project = self.load(definition)?;
         images::assign(&*context.host, &mut project, images, false).await?;
-        editor::check(&context.with_project(&project))
-            .await
-            .context(|| origin)
+        step(
+            &context.with_project(&project),
+            RestoreStep::Admit { is_bare: false },
+        )
+        .await
+        .context(|| origin)
     }
 
     async fn install_all(
         &self,
-        connection: &dyn Connection,
+        context: &ProjectContext<'_>,
         definition: &ProjectDefinition,
         placements: &[Placement],
         replicas: &[Finished],
     ) -> Result<()> {
-        for (placement, replica) in placements.iter().zip(replicas) {
-            let Destination {
-                source, keep_as, ..
-            } = &placement.destination;
-            let installed = install(connection, placement, &replica.id).await;
-            failpoint("restore", "installed");
-            installed
-                .context(|| source.to_string())
-                .and(self.claim_directory(definition))?;
-            if let Some(kept) = keep_as {
-                out::note(&escape::line(&format!(
-                    "Kept what {source} had in volume {kept}"
-                )));
-            }
-        }
-        Ok(())
+        let staged = placements
+            .iter()
+            .zip(replicas)
+            .map(|(placement, replica)| Staged {
+                node: placement.node.clone(),
+                replica: replica.id.clone(),
+                destination: placement.destination.clone(),
+            });
+        step(context, RestoreStep::Swap(staged.collect()))
+            .await
+            .and(self.claim_directory(definition))
     }
 
     /// Replaces some of the data, and leaves the containers and the project's files as they are.
-    async fn run_partly(
+    async fn replace_part(
         &self,
         context: &ProjectContext<'_>,
         is_resumed: bool,
         install: impl Future<Output = Result<()>>,
     ) -> Result<()> {
-        let mut project = Project::default();
-        project.name.clone_from(&context.project.name);
-        let context = &context.with_project(&project);
-        let running = context
-            .target
-            .running(context, &context.observe().await?)
-            .await?
-            .services;
-        let services = Vec::from_iter(
-            running
-                .iter()
-                .filter(|(_, service)| service.is_up)
-                .map(|(name, _)| name.clone()),
-        );
+        let mut running = context.running(&context.observe().await?).await?.services;
+        running.retain(|_, service| service.is_up);
+        let services = Vec::from_iter(running.into_keys());
         self.record(context, Phase::Replacing).await?;
-        stop(context, &services).await.context(|| INCOMPLETE)?;
+        step(context, RestoreStep::Stop(services.clone()))
+            .await
+            .context(|| INCOMPLETE)?;
         install.await.context(|| INCOMPLETE)?;
         self.record(context, Phase::Done).await?;
         if self.start && !is_resumed && !services.is_empty() {
-            return context
-                .apply(
-                    &Goal::Start(Start {
-                        services,
-                        ..Start::default()
-                    }),
-                    "start",
-                )
-                .await
-                .map(drop);
+            return step(context, RestoreStep::Resume(services)).await;
         }
         out::note("The data is in place: start the project with `orc up`");
         Ok(())
@@ -343,9 +323,13 @@ impl Restore {
         preflight::check_encrypted(definition, self.start)?;
         fs::create_dir_all(&self.directory, 0o755)?;
         let (directory, project) = (ProjectDirectory(&self.directory), self.load(definition)?);
-        let location = self.choose_location(connection, definition).await?;
-        let context = select::open_at(connection, self.options, &project, location).await?;
-        let _lock = context.lock().await?;
+        let location = self
+            .choose_location(connection, definition, &project)
+            .await?;
+        let context = select::open_at(connection, self.options, &project, location)
+            .await?
+            .keeping_lock();
+        context.submit(Change::Lock { anywhere: false }).await?;
         let (placements, claims) = self.plan(&context, definition, session).await?;
         let partly = self
             .journal
@@ -370,7 +354,7 @@ impl Restore {
         let volumes = placements
             .iter()
             .filter_map(|placement| placement.destination.source.volume_name());
-        journal::check_replace(&context, &Vec::from_iter(volumes)).await?;
+        check_replace(&context, &Vec::from_iter(volumes)).await?;
         if self.verifies_within.is_none() && partly.is_none() && self.own.is_none() {
             let is_needed = location == Location::Cluster && definition.author.is_some();
             guards::apply(
@@ -384,12 +368,12 @@ impl Restore {
         let claims = MountedClaims::prepare(connection, session, claims).await?;
         let install = async {
             claims.install(connection).await?;
-            self.install_all(connection, definition, &placements, &staged)
+            self.install_all(&context, definition, &placements, &staged)
                 .await
         };
         if let Some(pending) = partly {
             return self
-                .run_partly(&context, pending.is_replacing, install)
+                .replace_part(&context, pending.is_replacing, install)
                 .await;
         }
         let images = images::fetch(connection, session).await?;
@@ -397,30 +381,31 @@ impl Restore {
         self.admit(&context, definition, &images)
             .await
             .context(|| NOT_STARTABLE)?;
-        let mut starting = context.clone();
+        let mut inherited = InheritedLogins::new();
         if location == Location::Cluster {
-            // They are removed with their services.
-            match objects::secrets(connection, &project.name).await {
-                Ok(secrets) => starting.inherited_logins = Inherited::new(&secrets),
+            match logins(connection, &project.name).await {
+                Ok(found) => inherited = found,
                 Err(error) => out::warning(&format!("registry logins are not kept: {error}")),
             }
         }
         failpoint("restore", "copied");
 
-        crate::source::control::pause(&context, "backup restore").await?;
+        step(&context, RestoreStep::PauseSource).await?;
         self.record(&context, Phase::Replacing).await?;
         let replaced = async {
-            remove_containers(&context).await?;
             let paths = placements.iter().filter_map(|placement| {
                 match &session.manifest.items[placement.item].kind {
-                    ItemKind::HostPath { path, .. } => {
-                        Some((path.as_path(), placement.node.as_str()))
-                    }
+                    ItemKind::HostPath { path, .. } => Some((path.clone(), placement.node.clone())),
                     _ => None,
                 }
             });
-            crate::data::inventory::forget_restored(&context, &Vec::from_iter(paths)).await?;
-            failpoint("restore", "stopped");
+            step(
+                &context,
+                RestoreStep::Clear {
+                    paths: paths.collect(),
+                },
+            )
+            .await?;
             install.await?;
             if placements
                 .iter()
@@ -436,24 +421,23 @@ impl Restore {
             if self.files.is_empty() {
                 directory.write_compose_file(definition, self.clone_id.is_some())?;
             }
-            replicas::write(
-                connection,
-                &project.name,
-                &serde_json::from_value(session.manifest.replicas.clone())?,
-            )
-            .await
+            let replicas = serde_json::from_value(session.manifest.replicas.clone())?;
+            context
+                .submit(Change::Journal(JournalStep::Inherit(replicas)))
+                .await
         };
         replaced.await.context(|| INCOMPLETE)?;
         self.record(&context, Phase::Done).await?;
 
-        self.start(&starting, definition, &images).await
+        self.deploy(&context, definition, &images, inherited).await
     }
 
-    async fn start(
+    async fn deploy(
         &self,
         context: &ProjectContext<'_>,
         definition: &ProjectDefinition,
         images: &BTreeMap<String, String>,
+        logins: InheritedLogins,
     ) -> Result<()> {
         let mut project = self.load(definition)?;
         images::assign(
@@ -482,14 +466,7 @@ impl Restore {
         if self.journal.is_some() {
             out::note("The data is in place: if the start is interrupted, continue with `orc up`");
         }
-        let context = context.with_project(&project);
-        let project = providers::resolve_variables(&context, &Up::default(), "up")
-            .await
-            .map_err(|failure| {
-                failure
-                    .error
-                    .unwrap_or_else(|| Error::unavailable("interrupted"))
-            })?;
+
         let context = context.with_project(&project);
         let is_deployed = |name: &String| !definition.undeployed.contains(name);
         let (deployed, others): (Vec<_>, Vec<_>) =
@@ -505,23 +482,35 @@ impl Restore {
             ..Up::default()
         };
         if self.own.is_some() {
-            let options = Up {
+            let up = Up {
                 build: BuildPolicy::Always,
                 ..options
             };
-            let started = Box::pin(up::run_detached(
+            let started = step(
                 &context,
-                options,
-                context.observe().await?,
-            ))
+                RestoreStep::Start {
+                    up: Box::new(up),
+                    release: None,
+                    logins,
+                },
+            )
             .await;
             return started.context(|| "the data is in place, but `orc up` failed");
         }
-        let started = match definition.author {
-            Some(_) => Box::pin(editor::start(&context, definition, options)).await,
-            None => up::converge(&context, options, context.observe().await?, "restore").await,
+        let release = RestoredRelease {
+            author: definition.author.clone(),
+            services: definition.images.keys().cloned().collect(),
+            volumes: definition.volumes.clone(),
         };
-        let started = started.and(settings::after_restore(&context, definition).await);
+        let started = step(
+            &context,
+            RestoreStep::Start {
+                up: Box::new(options),
+                release: Some(release),
+                logins,
+            },
+        )
+        .await;
         if self.verifies_within.is_some() {
             return started;
         }
@@ -579,9 +568,10 @@ impl Restore {
         &self,
         connection: &dyn Connection,
         definition: &ProjectDefinition,
+        project: &Project,
     ) -> Result<Location> {
         let location = match (
-            location::find(connection, &definition.name).await?,
+            select::locate(connection, project, None).await?.deployment,
             self.location,
         ) {
             (Deployment::Both, _) => {
@@ -591,7 +581,12 @@ impl Restore {
             }
             (_, Some(location)) | (Deployment::Only(location), None) => location,
             _ if definition.author.is_some() => Location::Cluster,
-            _ if definition.cluster && location::is_manager(connection).await? => Location::Cluster,
+            _ if definition.cluster
+                && orc_compose::state::target::is_manager(&*connection.membership().await?)
+                    .await? =>
+            {
+                Location::Cluster
+            }
             _ => Location::Host,
         };
         if location == Location::Cluster {
@@ -636,83 +631,41 @@ pub async fn extract(
         .await
 }
 
-/// A task on a lost node cannot be stopped, but its data is not used again.
-async fn stop(context: &ProjectContext<'_>, services: &[String]) -> Result<()> {
-    let stop = async |services: Vec<String>| match context
-        .apply(
-            &Goal::Stop(Stop {
-                services,
-                timeout: None,
-            }),
-            "stop",
-        )
-        .await
-    {
-        Err(error)
-            if error.kind() == Kind::Unavailable
-                && context.target.location() == Location::Cluster =>
-        {
-            Ok(false)
-        }
-        result => result.map(|_| true),
-    };
-    if !services.is_empty() && !stop(Vec::new()).await? {
-        for service in services {
-            stop(vec![service.clone()]).await?;
-        }
-    }
-    Ok(())
-}
-
-/// Goes by name, because what runs may differ from the backup's definition.
-async fn remove_containers(context: &ProjectContext<'_>) -> Result<()> {
-    if !is_deployed(context).await? {
+/// Fails while the cluster is switching one of `volumes` to another node.
+async fn check_replace(context: &ProjectContext<'_>, volumes: &[&str]) -> Result<()> {
+    if context.location == Location::Host {
         return Ok(());
     }
-    let mut project = Project::default();
-    project.name.clone_from(&context.project.name);
-    let context = context.with_project(&project);
-    let plan = context
-        .plan(&Goal::Down(Down {
-            remove_orphans: true,
-            ..Down::default()
-        }))
-        .await?;
-    context.execute(&plan, "down").await
+    let cluster = context.connection.membership().await?.volumes().await?;
+    let moves = cluster
+        .cluster_volumes()
+        .await?
+        .into_iter()
+        .map(|copy| (copy.name, copy.journal));
+    let failovers = cluster
+        .standbys()
+        .await?
+        .into_iter()
+        .map(|standby| (standby.volume, standby.journal));
+    moves
+        .chain(failovers)
+        .filter(|(name, _)| volumes.contains(&name.as_str()))
+        .filter_map(|(_, entry)| entry)
+        .try_for_each(|entry| entry.check(Access::Replace))
 }
 
-async fn install(connection: &dyn Connection, placement: &Placement, replica: &str) -> Result<()> {
-    let (
-        Placement {
-            node, destination, ..
-        },
-        mut attempts,
-    ) = (placement, 1..INSTALL_ATTEMPTS);
-    while let Err(error) = connection
-        .backups()
-        .await?
-        .install(node, replica, destination.clone())
-        .await
-    {
-        if node.is_empty() || error.kind() != Kind::Conflict || attempts.next().is_none() {
-            return Err(error);
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    match destination
-        .source
-        .volume_name()
-        .filter(|_| !node.is_empty())
-    {
-        Some(name) => {
-            connection
-                .membership()
-                .await?
-                .volumes()
-                .await?
-                .bind_volume(name, node)
-                .await
-        }
-        None => Ok(()),
-    }
+async fn step(context: &ProjectContext<'_>, step: RestoreStep) -> Result<()> {
+    context.submit(Change::Restore(step)).await.map(drop)
+}
+
+/// The logins of a project's services, which are removed with them.
+async fn logins(connection: &dyn Connection, project: &str) -> Result<InheritedLogins> {
+    let secrets = objects::secrets(connection, project).await?;
+    let login = |secret| {
+        Some((
+            registry::used_as(secret).1.to_owned(),
+            registry::login(secret)?,
+        ))
+    };
+    Ok(secrets.iter().filter_map(login).collect())
 }

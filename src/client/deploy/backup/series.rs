@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orc_base::{Context, Error, Kind, Result, Time};
+use orc_compose::job::request::JournalStep;
+use orc_compose::record::Location;
 use orc_host::backup::{self, Backup, Deployment, Scope};
 use orc_host::journal::{Access, Entry, PendingRestore};
 
 use crate::connection::Connection;
-use crate::deploy::record;
-use crate::target::location::{self, Location};
 
 /// For a restore that has changed nothing yet.
 const ABANDONED_AFTER: Duration = Duration::from_hours(24);
@@ -82,7 +82,7 @@ pub async fn update(
 /// Like [`deployment`], but a project that has never run here owns nothing, even if the host's name is the same.
 pub async fn owner(connection: &dyn Connection, subject: &str) -> Result<Deployment> {
     let Some(mut found) = deployment(connection, subject).await? else {
-        let cluster = location::local_node(connection)
+        let cluster = orc_compose::state::target::local_node(&*connection.membership().await?)
             .await?
             .map(|node| backup::cluster_origin(&node.cluster));
         let hosts = cluster
@@ -100,7 +100,10 @@ pub async fn owner(connection: &dyn Connection, subject: &str) -> Result<Deploym
         &found.series,
         subject.strip_prefix(&Scope::project_subject("")),
     ) && connection.backups().await?.policy(subject).await?.is_none()
-        && record::read_at(connection, project, Location::Host)
+        && connection
+            .projects()
+            .await?
+            .record(project, Location::Host)
             .await
             .is_ok_and(|record| record.revisions.is_empty())
     {
@@ -272,6 +275,23 @@ impl RestoreJournal {
             .is_some_and(|outcome| outcome.copy_of.is_some())
     }
 
+    fn entry(&self, phase: Phase) -> Entry {
+        Entry::Restore(PendingRestore {
+            is_replacing: self.pending.is_replacing || phase == Phase::Replacing,
+            ..self.pending.clone()
+        })
+    }
+
+    /// What a project's own journal gets, before [`Self::record`].
+    pub(super) fn step(&self, phase: Phase) -> JournalStep {
+        if phase == Phase::Done {
+            JournalStep::Finish
+        } else {
+            JournalStep::Begin(self.entry(phase))
+        }
+    }
+
+    /// The daemon ignores the entry for a project.
     pub(super) async fn record(
         &self,
         connection: &dyn Connection,
@@ -283,10 +303,7 @@ impl RestoreJournal {
                 stored.clone_from(outcome);
             }
             stored.cluster = cluster;
-            let entry = Entry::Restore(PendingRestore {
-                is_replacing: self.pending.is_replacing || phase == Phase::Replacing,
-                ..self.pending.clone()
-            });
+            let entry = self.entry(phase);
             stored.journal = (phase != Phase::Done).then(|| entry.after(stored.journal.take()));
         })
         .await

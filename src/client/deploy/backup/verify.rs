@@ -7,13 +7,13 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::id::hex;
 use orc_base::{Context, Error, Id, Result, fs};
 use orc_compose::converge::hook;
+use orc_compose::job::request::Change;
 use orc_compose::load::sops;
 use orc_compose::model::Project;
-use orc_compose::model::protection::VERIFY_PREFIX;
-use orc_compose::model::protection::{BACKUP, BackupHooks};
-use orc_compose::plan::{Down, Goal, HookPhase};
-use orc_compose::record::Running;
+use orc_compose::model::protection::{BACKUP, BackupHooks, VERIFY_PREFIX};
+use orc_compose::plan::{Down, HookPhase};
 use orc_compose::record::definition::{HOOK_TIMEOUT, members_mut, remove};
+use orc_compose::record::{Location, Running};
 use orc_host::backup::{Backup, Origin, ProjectDefinition, Repository, Scope};
 use orc_host::exec::ExecSpec;
 use orc_host::volume::is_data_path;
@@ -21,17 +21,14 @@ use orc_terminal::{escape, out};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::backup::clone;
 use crate::backup::isolation::written_paths;
 use crate::backup::restore::Restore;
-use crate::backup::series;
 use crate::backup::session::Session;
+use crate::backup::{clone, series};
 use crate::connection::Connection;
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::options::RunOptions;
-use crate::deploy::record;
-use crate::target::location::Location;
-use crate::target::select;
+use crate::context::ProjectContext;
+use crate::options::RunOptions;
+use crate::select;
 
 /// A service without a health check counts as ready before it has read its data.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
@@ -58,8 +55,8 @@ impl Verify<'_> {
         );
         turn.name = format!("{}-lock", copy.name);
         let context = &select::open_at(connection, self.options, &copy, Location::Host).await?;
-        let turn = context.with_project(&turn);
-        let _lock = turn.lock().await?;
+        let turn = context.with_project(&turn).keeping_lock();
+        turn.submit(Change::Lock { anywhere: false }).await?;
         remove_copy(context).await?;
         let directory = std::env::temp_dir().join(format!("orc-verify-{}", Id::random().short()));
         fs::create_dir_all(&directory, 0o700)?;
@@ -253,17 +250,19 @@ async fn remove_copy(context: &ProjectContext<'_>) -> Result<()> {
     let (host, prefix) = (&context.host, format!("{}_", context.project.name));
     if !context.observe().await?.containers.is_empty() {
         context
-            .apply(
-                &Goal::Down(Down {
-                    volumes: true,
-                    remove_orphans: true,
-                    timeout: Some(Duration::ZERO),
-                    ..Down::default()
-                }),
-                "down",
-            )
+            .submit(Change::Discard(Down {
+                volumes: true,
+                remove_orphans: true,
+                timeout: Some(Duration::ZERO),
+                ..Down::default()
+            }))
             .await?;
-        record::clear(context).await?;
+        ProjectContext {
+            yes: true,
+            ..context.clone()
+        }
+        .submit(Change::ClearHistory)
+        .await?;
     }
     for network in host
         .list_networks()

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use orc_base::Result;
 use orc_compose::converge::diagnosis::Diagnosis;
-use orc_compose::state::{labels, task_containers};
+use orc_compose::record::Location;
+use orc_compose::state::{labels, names, task_containers};
 use orc_host::container::Container;
 
 use crate::connection::Connection;
+use crate::containers::published;
 use crate::containers::related::Related;
-use crate::containers::{names, published};
-use crate::target::location::Location;
-use crate::target::select;
+use crate::select;
 
 /// The diagnosis of a service or container.
 #[derive(Debug, Default)]
@@ -89,7 +89,7 @@ pub async fn explain(
     report.related.has_route_findings = !services.is_empty();
     for (project, service) in services {
         report.related.projects.insert(project.clone());
-        let routes = crate::routes::project_routes(&*host, &project, &[&service])
+        let routes = orc_swarm::served_routes::project_routes(&*host, &project, &[&service])
             .await?
             .into_values();
         report.findings.extend(

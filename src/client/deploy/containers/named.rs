@@ -2,20 +2,21 @@
 
 use orc_base::Result;
 use orc_commands::cluster::task_container;
+use orc_compose::record::Location;
 use orc_host::swarm::STACK;
 use orc_swarm::names::short_name;
 
 use crate::connection::Connection;
-use crate::deploy::record;
-use crate::target::location::{Location, is_manager};
 
 /// The ID of its container. `None` unless the cluster answers that exactly one service has that name.
 pub async fn find(connection: &dyn Connection, name: &str) -> Option<String> {
-    record::optional(search(connection, name)).await.ok()?
+    orc_compose::state::target::optional(search(connection, name))
+        .await
+        .ok()?
 }
 
 async fn search(connection: &dyn Connection, name: &str) -> Result<Option<String>> {
-    if !is_manager(connection).await? {
+    if !orc_compose::state::target::is_manager(&*connection.membership().await?).await? {
         return Ok(None);
     }
     let (membership, mut found) = (connection.membership().await?, Vec::new());
@@ -30,7 +31,11 @@ async fn search(connection: &dyn Connection, name: &str) -> Result<Option<String
         if let Some(project) = spec.labels.get(STACK)
             && aliases.any(|alias| alias == name)
         {
-            let record = record::read_at(connection, project, Location::Cluster).await?;
+            let record = connection
+                .projects()
+                .await?
+                .record(project, Location::Cluster)
+                .await?;
             // The editor of a namespace must not attract an administrator's commands.
             let latest = record
                 .revisions

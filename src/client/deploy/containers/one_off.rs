@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt;
+use orc_commands::attach;
 use orc_commands::exit::{Failure, OK, Outcome};
 use orc_commands::stdio::StdioOptions;
-use orc_commands::{attach, container};
-use orc_compose::converge::NoopObserver;
 use orc_compose::events::{ResourceEvent, Status};
-use orc_compose::one_off::{RunOptions, one_off};
-use orc_compose::plan::PullPolicy;
+use orc_compose::job::reply::Reply;
+use orc_compose::job::request::Change;
+use orc_compose::one_off::RunOptions;
 use orc_compose::state::labels;
 use orc_host::event::EventFilter;
 use orc_terminal::out;
 
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::options::not_in_dry_run;
+use crate::context::ProjectContext;
+use crate::options::not_in_dry_run;
+use crate::submit::unexpected_reply;
 
 /// The random suffix of a one-off container's name: twelve hexadecimal digits.
 pub fn slug() -> String {
@@ -28,62 +29,56 @@ pub async fn run(
     service: &str,
     options: &RunOptions,
     detach: bool,
-    quiet_pull: bool,
 ) -> Outcome {
-    let up = orc_compose::plan::Up {
-        services: vec![service.to_owned()],
-        no_deps: options.no_deps,
-        ..Default::default()
+    let (slug, service) = (slug(), service.to_owned());
+    let change = Change::Run {
+        service: service.clone(),
+        options: options.clone().into(),
+        slug: slug.clone(),
     };
-    let (project, transfer) =
-        crate::files::prepare_for_host(context, &up, &context.observe().await?, true).await?;
-    out::warnings(&transfer.warnings);
-    let context = &context.with_project(&project);
-    let slug = slug();
-    let plan = async || {
-        one_off(
-            context.project,
-            &transfer.complete(&context.observe().await?),
-            service,
-            options,
-            &slug,
-        )
+    let Reply::OneOff {
+        name,
+        id,
+        has_hooks,
+    } = context.submit(change).await?
+    else {
+        return Err(unexpected_reply().into());
     };
-    let (mut one_off, mut lock) = (plan().await?, None);
-    // An `up` may be waiting for this container's work, so take the lock only if the plan changes something.
-    if !one_off.plan.is_empty() {
-        lock = Some(context.lock().await?);
-        one_off = plan().await?;
-    }
-    out::warnings(&one_off.plan.warnings);
-    context.execute(&one_off.plan, "run").await?;
-    drop(lock);
     if context.options.prints_steps() {
-        out::line(&format!("create and start {}", one_off.name));
+        out::line(&format!("create and start {name}"));
         return Ok(OK);
     }
     let display = context.options.display("run");
-    let subject = format!("Container {}", one_off.name);
+    let subject = format!("Container {name}");
     let report = |status, text: &str| display.report(&ResourceEvent::new(&subject, status, text));
     report(Status::Working, "Creating");
+    report(Status::Done, "Created");
     if context.options.dry_run {
-        report(Status::Done, "Created");
         if !detach {
             return Err(not_in_dry_run("run").into());
         }
-        out::line(&one_off.name);
+        out::line(&name);
         return Ok(OK);
     }
-    let (host, spec) = (Arc::clone(&context.host), one_off.spec);
-    let name = Some(one_off.name.as_str());
-    let id = container::create(&*host, name, &spec, PullPolicy::Missing, quiet_pull).await?;
-    report(Status::Done, "Created");
+    let host = Arc::clone(&context.host);
+    let run_hooks = async || {
+        context
+            .submit(Change::RunHooks {
+                service: service.clone(),
+                container: name.clone(),
+            })
+            .await
+            .map(drop)
+    };
     if detach {
         host.start_container(&id).await?;
         out::line(&id);
-        context.execute_with(&one_off.hooks, &NoopObserver).await?;
+        if has_hooks {
+            run_hooks().await?;
+        }
         return Ok(OK);
     }
+    let spec = host.inspect_container(&id).await?.spec;
     let attached = async {
         let outcome = attach::start_attached(host, &id, &spec, StdioOptions::new(&spec)).await;
         // Compose exits with 1 where `docker run` has 125 to 127.
@@ -93,7 +88,7 @@ pub async fn run(
                 .map_or(Failure::silent(failure.code), Failure::from)
         })
     };
-    if one_off.hooks.is_empty() {
+    if !has_hooks {
         return attached.await;
     }
     let filter = EventFilter {
@@ -104,7 +99,7 @@ pub async fn run(
     let mut starts = context.host.events(filter).await?;
     let hooks = async {
         starts.next().await.transpose()?;
-        context.execute_with(&one_off.hooks, &NoopObserver).await
+        run_hooks().await
     };
     let mut attached = std::pin::pin!(attached);
     tokio::select! {

@@ -1,13 +1,13 @@
 //! Pauses and unpauses a project's containers.
 
 use orc_base::Result;
+use orc_compose::state::names;
 use orc_host::container::{ContainerFilter, State};
 use orc_terminal::out;
 
 use crate::containers;
 use crate::containers::actions::{self, Task};
-use crate::containers::names;
-use crate::deploy::execute::ProjectContext;
+use crate::context::ProjectContext;
 
 /// Pauses or unpauses the containers of `services`, or of all. Those already in that state are skipped.
 pub async fn set_paused(
@@ -15,7 +15,7 @@ pub async fn set_paused(
     services: &[String],
     paused: bool,
 ) -> Result<()> {
-    context.check_location().await?;
+    context.check_location()?;
     let (host, options) = (&context.host, context.options);
     let (verb, labels) = if paused {
         ("pause", ("Pausing", "Paused"))

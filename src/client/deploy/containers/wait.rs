@@ -3,12 +3,12 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use orc_base::{Error, Result};
+use orc_compose::state::names;
 use orc_host::container::{Container, ContainerFilter, State, WaitFor};
 use orc_terminal::out;
 
 use crate::containers;
-use crate::containers::names;
-use crate::deploy::execute::ProjectContext;
+use crate::context::ProjectContext;
 
 /// Waits for all running containers of `services`, prints each exit and returns the last exit code.
 /// If none is running, the replicas that have exited already are reported.

@@ -3,7 +3,11 @@
 use futures_util::TryStreamExt;
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Kind, Result};
+use orc_compose::job::request::{Change, DockerStep};
 use orc_compose::plan::Up;
+use orc_compose::record::Location;
+use orc_compose::record::data::OVERRIDE_HINT;
+use orc_compose::record::journal::{DockerUndo as Undo, Stage};
 use orc_docker_api::dockerd::{Dockerd, Source};
 use orc_host::container::ContainerFilter;
 use orc_host::stream::{Bytes, Stream};
@@ -12,19 +16,14 @@ use orc_host::volume::aside::Aside;
 use orc_host::volume::snapshot::{self, Destination};
 use orc_terminal::out;
 
-use crate::data::outdated::OVERRIDE_HINT;
-use crate::data::paths::inspect;
-use crate::deploy::execute::ProjectContext;
-use crate::files::transfer::wait_until_reported;
+use crate::context::ProjectContext;
 use crate::from_docker::moves::{Moves, NewVolume};
 use crate::from_docker::survey::Survey;
-use crate::handover::docker::{Stage, Undo};
-use crate::handover::{replicas, volumes};
-use crate::target::location::{Location, active_node, local_node};
 
 /// True in case of doubt.
 async fn has_content(context: &ProjectContext<'_>, path: &str) -> bool {
-    inspect(context, "", path.as_ref())
+    context
+        .inspect_path("", path.as_ref())
         .await
         .is_none_or(|state| state.kind.has_content())
 }
@@ -68,9 +67,11 @@ pub(super) async fn check(context: &ProjectContext<'_>, up: &Up, moves: &mut Mov
             problems.push(format!("volume {name} already exists in orc: leave out `--from-docker` to use it, or delete it with `orc volume rm {name}`"));
         }
     }
-    let node = local_node(context.connection).await?.unwrap_or_default();
+    let node = orc_compose::state::target::local_node(&*context.connection.membership().await?)
+        .await?
+        .unwrap_or_default();
     if node.is_manager {
-        for copy in volumes::cluster_volumes(context).await? {
+        for copy in context.cluster_volumes().await? {
             if copy.node != node.name
                 && moves
                     .volumes
@@ -83,7 +84,7 @@ pub(super) async fn check(context: &ProjectContext<'_>, up: &Up, moves: &mut Mov
     }
     for volume in context.project.volumes.values() {
         if volume.storage.is_some()
-            && context.target.location() == Location::Cluster
+            && context.location == Location::Cluster
             && moves.volumes.contains_key(&volume.name)
         {
             problems.push(format!(
@@ -123,10 +124,8 @@ pub(super) async fn preview(
     moves: &Moves,
     up: &Up,
 ) -> Result<()> {
-    let mut observed = context.observe().await?;
     for name in survey.images.keys() {
         out::line(&format!("copy image {name} from Docker"));
-        observed.assume_new_image(name);
     }
     for container in &survey.containers {
         out::line(&format!(
@@ -138,29 +137,20 @@ pub(super) async fn preview(
         if new.source.is_some() {
             out::line(&format!("copy volume {name} from Docker"));
         }
-        observed
-            .volumes
-            .entry(name.clone())
-            .or_default()
-            .labels
-            .clone_from(&new.spec.labels);
     }
     for network in &survey.networks {
         out::line(&format!("remove Docker's network {}", network.name));
     }
-    let mut project = context.project.clone();
-    // A cluster looks for external volumes on its nodes.
-    for volume in project
+    let volumes = moves
         .volumes
-        .values_mut()
-        .filter(|_| context.target.location() == Location::Cluster)
-    {
-        volume.external &= !moves.volumes.contains_key(&volume.name);
-    }
-    let context = &context.with_project(&project);
-    let plan = context.target.preview(context, up, &observed).await?;
-    out::warnings(&plan.warnings);
-    context.execute(&plan, "up").await
+        .iter()
+        .map(|(name, new)| (name.clone(), new.spec.labels.clone()));
+    let step = DockerStep::Preview {
+        up: up.clone(),
+        images: survey.images.keys().cloned().collect(),
+        volumes: volumes.collect(),
+    };
+    context.submit(Change::FromDocker(step)).await.map(drop)
 }
 
 /// Creates or replaces a volume atomically. Without `tar` it is empty.
@@ -206,25 +196,15 @@ pub(super) async fn create_volumes(context: &ProjectContext<'_>, moves: &Moves) 
         };
         created.context(|| format!("create volume {name}"))?;
     }
-    let (connection, mut inherited) = (context.connection, moves.replicas.clone());
-    if context.target.location() == Location::Host {
-        return replicas::write(connection, &context.project.name, &inherited).await;
-    }
-    let node = active_node(connection).await?;
-    for replica in inherited.values_mut().flatten() {
-        replica.node.clone_from(&node.id);
-    }
-    replicas::write(connection, &context.project.name, &inherited).await?;
-    volumes::write_journal(context).await?;
-    for (name, _) in moves
+    let named = moves
         .volumes
         .iter()
-        .filter(|(_, new)| new.source.is_some() && !new.anonymous)
-    {
-        let reported = wait_until_reported(&*connection.membership().await?, name, "").await;
-        reported.context(|| format!("create volume {name}"))?;
-    }
-    Ok(())
+        .filter(|(_, new)| new.source.is_some() && !new.anonymous);
+    let step = DockerStep::AdoptVolumes {
+        anonymous: moves.replicas.clone(),
+        named: named.map(|(name, _)| name.clone()).collect(),
+    };
+    context.submit(Change::FromDocker(step)).await.map(drop)
 }
 
 /// The name of the temporary object through which Docker's data is read: a volume in orc, or a container in Docker.

@@ -9,18 +9,14 @@ use orc_commands::remote::dockerd;
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::Up;
-use orc_compose::record::paths;
+use orc_compose::record::{Location, paths};
 use orc_compose::state::labels;
-use orc_compose::state::observe::Observed;
 use orc_docker_api::dockerd::Source;
 use orc_host::volume::is_data_path;
 use orc_terminal::out;
 
-use crate::data::{inventory, journal};
-use crate::deploy::execute::ProjectContext;
+use crate::context::ProjectContext;
 use crate::from_docker::survey::{belongs_to, label};
-use crate::handover::volumes::cluster_volumes;
-use crate::target::location::Location;
 
 /// How long a dockerd that hangs may delay `up`.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,24 +54,17 @@ impl Found {
     }
 }
 
-pub(crate) async fn find(context: &ProjectContext<'_>, up: &Up, observed: &Observed) -> Found {
+pub(crate) async fn find(context: &ProjectContext<'_>, up: &Up) -> Found {
     if up.allow_empty_volumes {
         return Found::default();
     }
-    let found = tokio::time::timeout(TIMEOUT, left_in_docker(context, up, observed)).await;
+    let found = tokio::time::timeout(TIMEOUT, left_in_docker(context, up)).await;
     found.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-pub(crate) async fn check(
-    context: &ProjectContext<'_>,
-    up: &Up,
-    observed: &Observed,
-) -> Result<()> {
-    let found = find(context, up, observed).await;
-    if found.writer.is_some() {
-        // That explains it better.
-        journal::check_start(context, false).await?;
-    }
+pub(crate) async fn check(context: &ProjectContext<'_>, up: &Up) -> Result<()> {
+    let found = find(context, up).await;
+
     found.check_writer()?;
     if let Some(data) = found.data() {
         let advice = if found.has_own_data {
@@ -112,16 +101,16 @@ fn directories<'p>(project: &'p Project, service: &'p Service) -> impl Iterator<
     })
 }
 
-async fn left_in_docker(
-    context: &ProjectContext<'_>,
-    up: &Up,
-    observed: &Observed,
-) -> Result<Found> {
+async fn left_in_docker(context: &ProjectContext<'_>, up: &Up) -> Result<Found> {
     let (project, mut found) = (context.project, Found::default());
     let Some(endpoint) = context.connection.local_dockerd() else {
         return Ok(found);
     };
-    let running = context.target.running(context, observed).await?;
+    let observed = &context.observe().await?;
+    let (running, (data, journal)) = (
+        context.running(observed).await?,
+        Box::pin(context.survey()).await?,
+    );
     let (mut named, mut with_anonymous) = (BTreeSet::new(), BTreeSet::new());
     let (mut binds, mut written) = (Vec::new(), BTreeSet::new());
     let scope = up.scope(project)?;
@@ -153,8 +142,8 @@ async fn left_in_docker(
                 .image_of(project, service)
                 .is_none_or(|image| !image.config.volumes.is_empty());
         if has_anonymous
-            && !observed
-                .inherited_volumes
+            && !journal
+                .replicas
                 .contains_key(&format!("{}_{}", project.name, service.name))
         {
             with_anonymous.insert(service.name.as_str());
@@ -172,11 +161,11 @@ async fn left_in_docker(
             .into_iter()
             .map(|volume| volume.name),
     );
-    if context.target.location() == Location::Cluster {
-        let copies = cluster_volumes(context).await?;
+    if context.location == Location::Cluster {
+        let copies = context.cluster_volumes().await?;
         own.extend(copies.into_iter().map(|copy| copy.name));
     }
-    let data = inventory::read(context, observed).await?;
+
     found.has_own_data = !data.mounts.is_empty() || !data.anonymous.is_empty();
     let labelled =
         async |key: &str, value: &str| docker.containers(Some(&format!("{key}={value}"))).await;

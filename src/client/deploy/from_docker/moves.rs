@@ -8,15 +8,15 @@ use orc_compose::lower;
 use orc_compose::model::Project;
 use orc_compose::model::service::ServiceVolume;
 use orc_compose::plan::Up;
+use orc_compose::plan::handover::whole_project;
+use orc_compose::record::paths::{self as project_paths, is_database};
 use orc_compose::state::labels;
 use orc_compose::state::replicas::{Replica, Replicas, merge};
 use orc_docker_api::dockerd::{Container, Source};
 use orc_host::volume::project_files::PathKind;
 use orc_host::volume::{VolumeSpec, is_data_path};
 
-use crate::files::{is_database, mounts, names};
 use crate::from_docker::survey::{Survey, is_one_off, label};
-use crate::handover::whole_project;
 
 #[derive(Debug, Default)]
 pub(super) struct Moves {
@@ -42,7 +42,7 @@ pub(super) struct NewVolume {
 fn is_missing(project: &Project, path: &Path) -> bool {
     project.relative_binds.contains(path)
         && !orc_archive::project::kind(path).is_ok_and(PathKind::has_content)
-        && mounts::writable_roots(project, BTreeSet::new())
+        && project_paths::writable_roots(project, BTreeSet::new())
             .iter()
             .all(|root| !path.starts_with(root))
 }
@@ -125,7 +125,7 @@ impl Survey {
                 is_one_off(found),
             )
         });
-        crate::handover::check_scope(project, up, running)?;
+        orc_compose::plan::handover::check_scope(project, up, running)?;
         for service in project.services.values() {
             let name = service.image_name(&project.name);
             let running = self.users(service, &name).filter(|found| found.is_running);
@@ -303,14 +303,14 @@ impl Survey {
         if self.is_same_host && is_same_path {
             return;
         }
-        let roots = mounts::writable_roots(&whole_project(project), BTreeSet::new());
+        let roots = project_paths::writable_roots(&whole_project(project), BTreeSet::new());
         let root = roots.iter().find(|root| path.starts_with(root));
         let is_root = root.is_some_and(|root| root == path);
         if is_root && !self.files.contains(old) {
             let source = Some(Source::Path(old.to_owned()));
             let volume = moves
                 .volumes
-                .entry(names::volume(project, path))
+                .entry(project_paths::volume(project, path))
                 .or_default();
             if volume.source.is_none() {
                 volume.source = source;
@@ -334,7 +334,7 @@ impl Survey {
             }
         } else if let Some(root) = root {
             // It comes along only if it is at the same place below its parent in Docker.
-            let parent = moves.volumes.get(&names::volume(project, root));
+            let parent = moves.volumes.get(&project_paths::volume(project, root));
             let is_copied = match parent.and_then(|parent| parent.source.as_ref()) {
                 Some(Source::Path(parent)) => {
                     Path::new(old).strip_prefix(parent) == path.strip_prefix(root)

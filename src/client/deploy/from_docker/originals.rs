@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use orc_base::{Context, Error, Result};
+use orc_compose::record::journal::{DockerUndo as Undo, Original};
 use orc_compose::state::labels;
 use orc_docker_api::dockerd::{Container, Dockerd};
 use orc_terminal::out;
 
 use crate::from_docker::survey::{belongs_to, label};
-use crate::handover::docker::{Original, Undo};
 
 /// How long dependents wait for a container's first health check. They start in any case.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);

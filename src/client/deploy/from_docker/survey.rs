@@ -6,16 +6,15 @@ use orc_base::Result;
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::{PullPolicy, Up};
+use orc_compose::record::journal::DockerNetwork as Network;
 use orc_compose::state::labels;
-use orc_docker_api::dockerd::{Container, Dockerd, Image, Info, Network, Source};
+use orc_docker_api::dockerd::{Container, Dockerd, Image, Info, Source};
 use orc_host::image::platform::architecture;
 use orc_host::volume::project_files::PathKind;
 use orc_host::volume::{Volume, is_data_path};
 use orc_notation::reference::{normalize, split};
 
-use crate::data::paths::inspect;
-use crate::deploy::execute::ProjectContext;
-use crate::files::server::shares_directory;
+use crate::context::ProjectContext;
 
 #[derive(Default)]
 pub(super) struct Survey {
@@ -129,13 +128,14 @@ impl Survey {
         }
         // A host that was cloned from Docker's has its old files too, but not a volume that is created now.
         let sees = async |path: &str| {
-            inspect(context, "", path.as_ref())
+            context
+                .inspect_path("", path.as_ref())
                 .await
                 .is_some_and(|state| state.kind == PathKind::Empty)
         };
         this.is_readable = docker.probe(sees).await?;
-        this.is_same_host = this.is_readable
-            || !docker.is_remote() && shares_directory(context.connection, project).await?;
+        this.is_same_host =
+            this.is_readable || !docker.is_remote() && context.shares_directory().await?;
         Ok(this)
     }
 

@@ -4,19 +4,18 @@ use orc_base::{Error, Result};
 use orc_compose::outdated::{self, ImageStatus};
 use orc_compose::record::Location;
 
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::record;
+use crate::context::ProjectContext;
 use crate::scoped::check::require_socket;
 
 /// One row for each of `services`, or for all that are deployed. The project needs only its name.
 pub async fn list(context: &ProjectContext<'_>, services: &[String]) -> Result<Vec<ImageStatus>> {
     require_socket(context.connection, "`compose outdated`")?;
     let (host, project) = (&*context.host, &context.project.name);
-    let cluster = match context.target.location() {
+    let cluster = match context.location {
         Location::Cluster => Some(context.connection.membership().await?),
         Location::Host => None,
     };
-    let record = record::read_or_empty(context).await?;
+    let record = context.record_or_empty().await?;
     let mut images = outdated::images_in_use(host, cluster.as_deref(), project, &record).await?;
     if let Some(name) = services
         .iter()

@@ -12,8 +12,8 @@ use orc_host::Host;
 use orc_terminal::progress::Mode;
 
 use crate::containers::actions::{self, Task};
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::options::RunOptions;
+use crate::context::ProjectContext;
+use crate::options::RunOptions;
 
 /// The images of the `selected` services to push, each with the name of a service that builds it.
 pub fn images_to_push(project: &Project, selected: &BTreeSet<String>) -> BTreeMap<String, String> {
@@ -90,7 +90,7 @@ pub fn report_skipped(mut options: RunOptions, plan: &Plan) {
 /// Pulls every image of a plan, and continues after failures. Returns the errors.
 pub async fn pull_all(context: &ProjectContext<'_>, plan: &Plan) -> Vec<orc_base::Error> {
     let display = &context.options.display("pull");
-    display.announce(plan);
+    display.announce(&plan.outline());
     let dry_run = context.options.dry_run;
     let images = plan
         .operations()

@@ -6,6 +6,9 @@
 use std::collections::BTreeMap;
 
 use orc_base::{Context, Result};
+use orc_compose::job::request::{Change, JournalStep};
+use orc_compose::model::Project;
+use orc_compose::record::Location;
 use orc_compose::state::labels::PROJECT;
 use orc_compose::state::replicas::Replica;
 use orc_host::container::{Container, ContainerFilter, Mount};
@@ -14,14 +17,19 @@ use orc_host::swarm::slot_volumes::{ANONYMOUS, SLOT_MOUNT, SlotMount, normalize}
 use orc_terminal::out;
 
 use crate::connection::Connection;
-use crate::handover::replicas;
+use crate::options::RunOptions;
+use crate::select;
 
 /// `SERVICE.SLOT.ID`, with the node's ID as the slot of a global service.
 const TASK_NAME: &str = "com.docker.swarm.task.name";
 const SERVICE_NAME: &str = "com.docker.swarm.service.name";
 
 /// Journals the volumes of the worker's own tasks, of all projects, because leaving removes their containers.
-pub(super) async fn keep_local(connection: &dyn Connection, node: &str) -> Result<()> {
+pub(super) async fn keep_local(
+    connection: &dyn Connection,
+    options: RunOptions,
+    node: &str,
+) -> Result<()> {
     let host = connection.host().await?;
     let mut containers = host.list_containers(&ContainerFilter::everything()).await?;
     containers.retain(|container| container.labels.contains_key(POD_UID));
@@ -38,7 +46,7 @@ pub(super) async fn keep_local(connection: &dyn Connection, node: &str) -> Resul
                     slot: slot.parse().unwrap_or(1),
                     target: normalize(mount.target()),
                 };
-                keep(connection, project, node, mount, name.clone()).await?;
+                keep(connection, options, project, node, mount, name.clone()).await?;
             }
         }
     }
@@ -60,6 +68,7 @@ fn owner<'a>(container: &'a Container, volume: &'a str) -> Option<(&'a str, &'a 
 /// Journals a promoted standby copy, if it is anonymous.
 pub(super) async fn keep_copy(
     connection: &dyn Connection,
+    options: RunOptions,
     project: &str,
     name: &str,
 ) -> Result<()> {
@@ -69,7 +78,7 @@ pub(super) async fn keep_copy(
         let mount = parse().context(|| format!("volume {name}: label {SLOT_MOUNT}"))?;
         // A shared volume takes the volumes of other projects along.
         let project = volume.labels.get(PROJECT).map_or(project, String::as_str);
-        keep(connection, project, "", mount, name.to_owned()).await?;
+        keep(connection, options, project, "", mount, name.to_owned()).await?;
     } else if volume.labels.contains_key(ANONYMOUS) {
         out::warning(&format!(
             "the data of anonymous volume {name} is left behind: its standby copy does not say which service mounted it"
@@ -81,12 +90,16 @@ pub(super) async fn keep_copy(
 /// `node` matters only for a global service.
 async fn keep(
     connection: &dyn Connection,
+    options: RunOptions,
     project: &str,
     node: &str,
     mount: SlotMount,
     volume: String,
 ) -> Result<()> {
-    let mut all = replicas::read(connection, project).await?;
+    let mut named = Project::default();
+    named.name = project.to_owned();
+    let context = select::open_at(connection, options, &named, Location::Host).await?;
+    let mut all = context.survey().await?.1.replicas;
     let replicas = all.entry(mount.service).or_default();
     if let Some(replica) = replicas
         .iter_mut()
@@ -101,5 +114,8 @@ async fn keep(
         });
         replicas.sort_by_key(|replica| replica.number);
     }
-    replicas::write(connection, project, &all).await
+    context
+        .submit(Change::Journal(JournalStep::Inherit(all)))
+        .await
+        .map(drop)
 }

@@ -1,9 +1,7 @@
-//! Registers a project's backups and standby copies with the daemon.
+//! The client's side of backup settings, failovers and protected environments.
 
 mod anonymous;
-pub(crate) mod definition;
 pub mod environment;
 pub mod loss;
 pub mod settings;
-pub(crate) mod standby;
 pub mod takeover;

@@ -8,15 +8,18 @@
 //! Each step follows from the daemon's state, so running the command again resumes it. A worker leaves before it
 //! promotes, because its silence is what keeps the returning manager from serving the old data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use orc_apply::connect::ensure_cluster;
 use orc_base::{Error, Kind, Result, Time};
 use orc_compose::model::Project;
+use orc_compose::record::data::OVERRIDE_HINT;
 use orc_compose::record::paths;
 use orc_compose::stack::volumes::has_generated_name;
 use orc_compose::state::deployed::Deployed;
+use orc_compose::state::standby::{self, belongs_to};
+use orc_compose::state::target::optional;
 use orc_docker_api::health::Health;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::swarm::{InitSpec, LocalNode, LocalState, Membership};
@@ -24,12 +27,9 @@ use orc_host::volume::snapshot::StandbyAction;
 use orc_terminal::{out, prompt};
 
 use crate::connection::Connection;
-use crate::data::outdated::OVERRIDE_HINT;
-use crate::data::standby::{belongs_to, stranded};
-use crate::deploy::record::optional;
+use crate::options::RunOptions;
 use crate::protection::{anonymous, loss};
 use crate::scoped::check::require_socket;
-use crate::target::location::is_manager;
 
 /// How long the cluster may take to notice a lost node or a new volume.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -41,6 +41,7 @@ pub struct Takeover<'a> {
     pub connection: &'a dyn Connection,
     pub health: &'a dyn Health,
     pub project: &'a Project,
+    pub options: RunOptions,
     /// Confirms all prompts.
     pub yes: bool,
     pub allow_empty_volumes: bool,
@@ -213,7 +214,7 @@ impl Takeover<'_> {
                 .chain(copies.keys())
                 .cloned(),
         );
-        if is_manager(connection).await? {
+        if orc_compose::state::target::is_manager(&*connection.membership().await?).await? {
             names.extend(
                 membership
                     .volume_copies()
@@ -244,7 +245,7 @@ impl Takeover<'_> {
         if let Some(node) = worker {
             // The verification and the prompt can take any time.
             self.check_abandoned(node).await?;
-            anonymous::keep_local(connection, &node.id).await?;
+            anonymous::keep_local(connection, self.options, &node.id).await?;
             membership.take_over(&[]).await?;
         }
         for (volume, &generation) in &copies {
@@ -252,7 +253,7 @@ impl Takeover<'_> {
             daemon
                 .update_standby(volume, &StandbyAction::Promote { generation, name })
                 .await?;
-            anonymous::keep_copy(connection, &project.name, volume).await?;
+            anonymous::keep_copy(connection, self.options, &project.name, volume).await?;
         }
         let former = self
             .report(membership, copies.keys().cloned().collect())
@@ -337,4 +338,13 @@ async fn wait(
             Err(error) => return Err(error),
         }
     }
+}
+
+async fn stranded(connection: &dyn Connection, project: &Project) -> Result<BTreeMap<String, i64>> {
+    standby::stranded(
+        &*connection.snapshots().await?,
+        &*connection.membership().await?,
+        project,
+    )
+    .await
 }

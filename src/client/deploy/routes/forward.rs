@@ -11,12 +11,12 @@ use std::time::Duration;
 use orc_base::{Context, Error, Result, server};
 use orc_docker_api::Client;
 use orc_docker_api::forward::{Destination, Ports, PublishedPort, splice};
+use orc_swarm::served_routes as routes;
 use orc_terminal::{escape, out};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::connection::Connection;
-use crate::routes;
 use crate::scoped::check::require_socket;
 
 /// How often the project is checked for new ports and routes.

@@ -9,12 +9,14 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::header::{AUTHORIZATION, CONNECTION, HOST, UPGRADE};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use orc_apply::connect::tls_config;
+use orc_apply::connect::{local_config, tls_config, with_forwarded_server};
+use orc_apply::kubeconfig;
 use orc_apply::kubeconfig::{Access, Identity};
 use orc_base::{Context as _, Error, Result};
 use orc_docker_api::Client;
 use orc_docker_api::client::Dial;
 use orc_host::container::sandbox::Connection;
+use orc_host::swarm::Membership;
 use orc_kube::Status;
 use orc_kube::pki::tls::handshake_error;
 use serde_json::Value;
@@ -119,4 +121,14 @@ impl fmt::Display for ClusterPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.access.server)
     }
+}
+
+/// The daemon of `membership` as an editor of `namespace` may use it.
+pub async fn as_editor(membership: &dyn Membership, namespace: &str) -> Result<Client> {
+    let found = with_forwarded_server(local_config(membership).await?, membership).await?;
+    connect(Access {
+        namespace: namespace.to_owned(),
+        ..kubeconfig::access(&found.config, None)?
+    })
+    .await
 }

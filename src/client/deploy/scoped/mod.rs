@@ -1,7 +1,6 @@
 //! Deploying with a kubeconfig, which gives access to one namespace through the cluster port.
 
 pub mod check;
-pub(crate) mod confined;
+
 pub mod dial;
 pub mod leftovers;
-pub(crate) mod refusal;

@@ -8,14 +8,13 @@ use orc_base::{Context, Error, Result, fs, os};
 use orc_compose::grants::{self, Surroundings};
 use orc_compose::load::files::{self, Files, LocalFiles, PathKind};
 use orc_compose::load::{self, LoadOptions, Loaded};
+use orc_compose::record::Location;
 use orc_compose::stack::objects::stack_of;
 use orc_compose::state::labels;
 use orc_docker_api::sources::{CHECKOUT_DIR, Job};
 use orc_notation::git::Repository;
 
-use crate::data::inventory;
-use crate::deploy::execute::ProjectContext;
-use crate::target::location::Location;
+use crate::context::ProjectContext;
 
 pub struct Checkout<'a> {
     pub job: &'a Job,
@@ -189,13 +188,12 @@ impl<'a> Checkout<'a> {
         &self,
         context: &ProjectContext<'_>,
     ) -> Result<BTreeSet<String>> {
-        // `ProjectContext::observe` would run the project's providers.
-        let observed = &context.target.observe(context).await?;
+        let observed = &context.observe().await?;
         let around = Surroundings {
             root: &self.root,
             files: &LocalFiles,
             observed,
-            data: &inventory::read(context, observed).await?,
+            data: &context.survey().await?.0,
             owners: &owners(context).await?,
         };
         let mut needed = grants::needed(context.project, &around)?;
@@ -219,8 +217,8 @@ async fn owners(context: &ProjectContext<'_>) -> Result<BTreeMap<String, String>
     for volume in context.host.list_known_volumes().await? {
         add("volume", &volume.name, owner(&volume.labels));
     }
-    if context.target.location() == Location::Cluster
-        && crate::target::location::is_manager(context.connection).await?
+    if context.location == Location::Cluster
+        && orc_compose::state::target::is_manager(&*context.connection.membership().await?).await?
     {
         networks.extend(context.services().await?.list_networks().await?);
         for copy in context

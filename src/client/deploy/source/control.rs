@@ -1,14 +1,11 @@
-//! Requests and follows the runs of a source, and tells it about the commands that change its project.
+//! Requests and follows the runs of a source.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use orc_base::{Context, Error, Kind, Name, Result};
-use orc_docker_api::sources::{Request, Run, Source, Sources, Status};
-use orc_terminal::{escape, out};
+use orc_base::{Error, Kind, Name, Result};
+use orc_docker_api::sources::{Request, Run, Sources, Status};
+use orc_terminal::escape;
 use tokio::time::Instant;
-
-use crate::deploy::execute::ProjectContext;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// For a restart of the daemon or an election, after which the run goes on.
@@ -73,42 +70,4 @@ pub async fn run(
 ) -> Result<String> {
     let number = sources.request(project, request).await?;
     verdict(&follow(sources, project, number, output).await?)
-}
-
-/// The project's source, unless the command is a dry run, cannot reach it, or is one of its own runs.
-pub(crate) async fn find(
-    context: &ProjectContext<'_>,
-) -> Result<Option<(Arc<dyn Sources>, Source)>> {
-    let connection = context.connection;
-    let is_reachable = connection.has_operations() && !connection.is_scoped();
-    if context.options.dry_run || context.is_source_run || !is_reachable {
-        return Ok(None);
-    }
-    let sources = connection.sources().await?;
-    let mut all = sources.list().await?.into_iter();
-    let source = all.find(|source| source.project == context.project.name);
-    Ok(source.map(|source| (sources, source)))
-}
-
-/// Keeps the next commit from undoing `command`.
-pub(crate) async fn pause(context: &ProjectContext<'_>, command: &str) -> Result<()> {
-    if let Some((sources, Source { project, .. })) = find(context).await? {
-        sources
-            .pause(&project.parse()?, command)
-            .await
-            .context(|| "pause the project's source")?;
-        out::note(&format!(
-            "Paused the source of project {project}: `orc source sync {project}` resumes it"
-        ));
-    }
-    Ok(())
-}
-
-/// After a handover. Otherwise the source follows at its next poll.
-pub(crate) async fn follow_project(context: &ProjectContext<'_>) {
-    if let Ok(Some((sources, source))) = find(context).await
-        && let Err(error) = async { sources.poll(&source.project.parse()?).await }.await
-    {
-        out::warning(&format!("the project's source has not moved yet: {error}"));
-    }
 }

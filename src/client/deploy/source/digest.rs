@@ -9,7 +9,6 @@ use orc_compose::output::render::{self, Format};
 use orc_dockerfile::syntax::ignore::Ignore;
 use orc_notation::digest::Digest;
 
-use crate::protection::settings;
 use crate::source::checkout::Checkout;
 
 /// Covers the project's definition and all files that it uses, and nothing else in the repository.
@@ -27,7 +26,8 @@ pub(super) fn of(checkout: &Checkout<'_>, project: &Project) -> Result<String> {
             .and(os::canonicalize(path).ok())
     };
     let mut paths = project.relative_binds.clone();
-    paths.extend(settings::read(project)?.map(|backup| backup.password_file));
+    paths
+        .extend(orc_compose::record::backup::settings(project)?.map(|backup| backup.password_file));
     let sources = project.secrets.values().chain(project.configs.values());
     paths.extend(sources.filter_map(|source| source.file.clone()));
     for service in project.services.values().chain(project.disabled.values()) {

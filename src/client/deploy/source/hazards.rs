@@ -5,8 +5,7 @@ use std::path::Path;
 use orc_compose::model::Project;
 use orc_compose::model::service::ServiceVolume;
 use orc_compose::record::data::{DataMount, DataSource, Inventory, overlaps};
-
-use crate::files::is_database;
+use orc_compose::record::paths::is_database;
 
 pub(super) fn find(project: &Project, data: &Inventory) -> Vec<String> {
     replaced_files(project, data)

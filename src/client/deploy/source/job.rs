@@ -2,22 +2,23 @@
 
 use orc_base::fs::{self, Durability};
 use orc_base::{Error, Result};
+use orc_compose::job::reply::Deployment;
+use orc_compose::job::request::{Change, Origin};
 use orc_compose::load::UNSET_VARIABLE;
 use orc_compose::model::Project;
+use orc_compose::record::Location;
 use orc_docker_api::sources::{Action, Job, REPORT_FILE, Report, Run, Status, Step};
 use orc_notation::git::Repository;
 use orc_terminal::out;
 
 use crate::connection::Connection;
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::options::RunOptions;
-use crate::deploy::record;
+use crate::context::ProjectContext;
+use crate::options::RunOptions;
 use crate::remote::cache::Cache;
 use crate::remote::git;
+use crate::select;
 use crate::source::checkout::Checkout;
 use crate::source::release::{Release, check_environment};
-use crate::target::location::{self, Deployment, Location};
-use crate::target::select;
 
 /// A force push can take a commit away, which a rollback still needs for its secrets.
 const KEPT_COMMITS: usize = 5;
@@ -96,10 +97,10 @@ async fn probe(
         .warnings
         .retain(|warning| warning.contains(UNSET_VARIABLE));
     let context = select::open(connection, options, &loaded.project, None).await?;
-    check_environment(&loaded.project, &record::read_or_empty(&context).await?)?;
-    // `ProjectContext::observe` would run the project's providers.
-    let observed = context.target.observe(&context).await?;
-    let running = context.target.running(&context, &observed).await?.services;
+    check_environment(&loaded.project, &context.record_or_empty().await?)?;
+
+    let observed = context.observe().await?;
+    let running = context.running(&observed).await?.services;
     Ok(Report {
         orphans: running
             .into_keys()
@@ -120,12 +121,12 @@ async fn open<'a>(
     project: &'a Project,
 ) -> Result<ProjectContext<'a>> {
     let context = select::open(connection, options, project, None).await?;
-    let is_new = location::find(connection, &project.name).await? == Deployment::None
-        && record::read_or_empty(&context).await?.location.is_none();
+    let is_new = context.deployment == Some(Deployment::None)
+        && context.record_or_empty().await?.location.is_none();
     if is_new && (job.source.cluster || job.source.settings.prefers_cluster) {
         return select::open_at(connection, options, project, Location::Cluster).await;
     }
-    if job.source.cluster && context.target.location() == Location::Host {
+    if job.source.cluster && context.location == Location::Host {
         return Err(Error::conflict(
             "the project has left the cluster: its host takes the source over",
         ));
@@ -142,8 +143,11 @@ async fn release(
 ) -> Result<Report> {
     let mut named = Project::default();
     named.name.clone_from(&checkout.job.source.project);
-    let mut context = open(connection, options, checkout.job, &named).await?;
-    let _lock = context.hold_lock().await?;
+    let mut context = open(connection, options, checkout.job, &named)
+        .await?
+        .keeping_lock();
+    context.origin = Origin::Source;
+    context.submit(Change::Lock { anywhere: false }).await?;
     let source = connection
         .sources()
         .await?

@@ -2,23 +2,22 @@
 
 use orc_base::units::format_duration;
 use orc_base::{Error, Result};
+use orc_compose::job::reply::Reply;
+use orc_compose::job::request::{Change, Command, PushStep, Query};
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::{BuildPolicy, Up};
-use orc_compose::record::{Outcome, Record, Revision, Running};
+use orc_compose::record::{Location, Record, Revision, Running};
+use orc_compose::state::observe::Observed;
 use orc_docker_api::sources::{Action, Deployed, Report, Request, Run, Status, is_in_checkout};
 use orc_terminal::{escape, out};
 
-use crate::data::{guard, inventory};
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::release::amend;
-use crate::deploy::state::RecordedState;
-use crate::deploy::{record, up};
+use crate::context::ProjectContext;
 use crate::from_docker::hint;
 use crate::source::checkout::{Checkout, allow_flags};
 use crate::source::{digest, hazards};
-use crate::target::location::Location;
-use crate::target::{commands, select};
+use crate::submit::screen::Screen;
+use crate::submit::{Submission, unexpected_reply};
 
 pub struct Release<'a, F> {
     /// Its project has only a name.
@@ -26,6 +25,13 @@ pub struct Release<'a, F> {
     pub checkout: &'a Checkout<'a>,
     /// Puts a commit's files in the checkout.
     pub switch: F,
+}
+
+/// The project when the run began.
+struct Before {
+    record: Record,
+    running: Running,
+    observed: Observed,
 }
 
 /// How far a release got.
@@ -56,7 +62,7 @@ pub(super) fn check_environment(project: &Project, record: &Record) -> Result<()
 }
 
 /// A release that did not happen must not decide what the next one finds under a tag.
-async fn restore_tags(context: &ProjectContext<'_>, before: &RecordedState) {
+async fn restore_tags(context: &ProjectContext<'_>, before: &Before) {
     let services = before
         .record
         .good()
@@ -93,8 +99,15 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
     /// Fails only if the run should be repeated.
     pub async fn run(&self, run: &Run) -> Result<Report> {
         let (context, request) = (self.context, &run.request);
-        let mut before = RecordedState::open(context, context.observe().await?).await?;
-        before.save(context).await;
+        let Reply::Record(record) = context.submit(Change::Reconcile).await? else {
+            return Err(unexpected_reply());
+        };
+        let observed = context.observe().await?;
+        let before = Before {
+            record: *record,
+            running: context.running(&observed).await?,
+            observed,
+        };
         let mut phase = Phase::Load;
         let attempt = async {
             match &run.commit {
@@ -111,22 +124,21 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         };
         let result = self.within_timeout(Box::pin(attempt)).await;
         let is_good = result.as_ref().is_ok_and(|report| report.status.is_good());
-        // Without the lock, the tags may be those of another release.
-        if !is_good && !context.expiry.has_expired() {
+        // Without the lock, the run is repeated, and the tags may be those of another release.
+        if !is_good {
+            context.submit(Change::Lock { anywhere: true }).await?;
             restore_tags(context, &before).await;
         }
         let error = match result {
             Ok(report) => return Ok(report),
-            Err(error) if context.expiry.has_expired() => return Err(error),
+
             Err(error) => error,
         };
         log_error(&error);
-        // It may have failed after its containers were ready, as on its backup settings.
-        let last = before.record.revisions.last().map(|last| last.number);
-        let is_own = |latest: &Revision| Some(latest.number) > last && latest.outcome.is_good();
-        let fail =
-            |latest: &mut Revision| (latest.outcome, latest.incomplete) = (Outcome::Failed, true);
-        amend(context, is_own, fail).await;
+        let after = before.record.revisions.last().map(|last| last.number);
+        context
+            .submit(Change::Push(PushStep::Fail { after }))
+            .await?;
         let failure = match phase {
             Phase::Load => "is invalid",
             Phase::Build => "failed to build or pull",
@@ -156,7 +168,11 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
     ) -> Result<T> {
         let limit = self.checkout.job.source.settings.timeout();
         let Ok(result) = tokio::time::timeout(limit, work).await else {
-            self.context.target.on_interrupt(self.context).await?;
+            let (context, change) = (self.context, Change::Lock { anywhere: true });
+            Submission::new(context, change, Screen::new(context))
+                .await?
+                .interrupt()
+                .await?;
             return Err(Error::timeout(format!(
                 "the release did not end within the source's timeout of {}",
                 format_duration(limit)
@@ -176,7 +192,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         &self,
         commit: &str,
         request: &Request,
-        before: &RecordedState,
+        before: &Before,
         phase: &mut Phase,
     ) -> Result<Report> {
         if let Some(wanted) = request
@@ -209,7 +225,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         }
         check_environment(&project, &before.record)?;
         let digest = digest::of(self.checkout, &project)?;
-        let moves = request.cluster && context.target.location() == Location::Host;
+        let moves = request.cluster && context.location == Location::Host;
         let report = |status, revision, verb: &str| Report {
             deployed: Some(Deployed {
                 commit: commit.to_owned(),
@@ -219,13 +235,17 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             ..Report::new(status, format!("{verb} revision {revision}"))
         };
         if !moves && self.is_unchanged(&project, &digest, request, before) == Some(true) {
-            let mut state = before.clone();
-            let revision = state
-                .record
-                .repeat_good(context.connection.now(), commit)
-                .unwrap_or_default();
-            state.save(&context).await;
-            return Ok(report(Status::Unchanged, revision, "changes nothing in"));
+            let Reply::Revision(revision) = context
+                .submit(Change::Push(PushStep::Repeat(commit.to_owned())))
+                .await?
+            else {
+                return Err(unexpected_reply());
+            };
+            return Ok(report(
+                Status::Unchanged,
+                revision.unwrap_or_default(),
+                "changes nothing in",
+            ));
         }
         let mut options = Up {
             build: BuildPolicy::Always,
@@ -234,7 +254,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             allow_empty_volumes,
             ..Up::default()
         };
-        let in_docker = Box::pin(hint::find(&context, &options, &before.observed)).await;
+        let in_docker = Box::pin(hint::find(&context, &options)).await;
         if let Err(error) = in_docker.check_writer() {
             return blocked(format!("would share its data: {error}"));
         } else if let Some(found) = in_docker.data() {
@@ -243,17 +263,25 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             ));
         }
         *phase = Phase::Build;
-        let mut observed = context.observe().await?;
+
         // A handover builds for the cluster's nodes.
-        if !moves {
-            (options, observed) = up::refresh(&context, options, observed, "up").await?;
-            options.build = BuildPolicy::Missing;
+        if !moves
+            && let Reply::Remaining(remaining) = context
+                .submit(Change::Push(PushStep::Refresh(options.clone())))
+                .await?
+        {
+            options = Up {
+                build: BuildPolicy::Missing,
+                ..*remaining
+            };
         }
         // Whoever pushes or syncs does not read the warnings of `up` in time.
-        let data = inventory::read(&context, &observed).await?;
-        let mut hazards = match guard::check(&context, &options, &data, &observed).await {
-            Err(error) if error.kind() == orc_base::Kind::Conflict => vec![error.to_string()],
-            hazards => hazards?,
+        let (data, _) = context.survey().await?;
+        let Reply::Hazards(mut hazards) = context
+            .submit(Change::Query(Query::Hazards(options.clone())))
+            .await?
+        else {
+            return Err(unexpected_reply());
         };
         hazards.extend(hazards::find(&project, &data));
         if !hazards.is_empty() && !allow_empty_volumes {
@@ -263,29 +291,10 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             ));
         }
         if moves {
-            context.target = select::open_at(
-                context.connection,
-                context.options,
-                &project,
-                Location::Cluster,
-            )
-            .await?
-            .target;
+            (context.location, context.is_target_chosen) = (Location::Cluster, true);
         }
         *phase = Phase::Deploy;
-        let outcome = Box::pin(commands::up(
-            &context,
-            moves.then_some(Location::Cluster),
-            options,
-            false,
-            None,
-        ))
-        .await;
-        outcome.map_err(|failure| {
-            failure
-                .error
-                .unwrap_or_else(|| out::exit(failure.code.into()))
-        })?;
+        context.submit(Change::Apply(options, Command::Up)).await?;
         Ok(report(
             Status::Succeeded,
             latest(&context).await?,
@@ -299,7 +308,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         project: &Project,
         digest: &str,
         request: &Request,
-        state: &RecordedState,
+        state: &Before,
     ) -> Option<bool> {
         let deployed = self
             .checkout
@@ -331,7 +340,8 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
 }
 
 pub(super) async fn latest(context: &ProjectContext<'_>) -> Result<u64> {
-    Ok(record::read(context)
+    Ok(context
+        .record()
         .await?
         .good()
         .next()

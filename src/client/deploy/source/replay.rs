@@ -1,6 +1,7 @@
 //! Deploys a stored revision of a source again: for a rollback, a redeploy, scaling, or the restore after a failure.
 
 use orc_base::Result;
+use orc_compose::job::request::Replay;
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::Up;
@@ -8,11 +9,10 @@ use orc_compose::record::{Revision, untrusted};
 use orc_docker_api::sources::{Action, Deployed, Report, Request, Status, is_in_checkout};
 use orc_terminal::out;
 
-use crate::deploy::execute::ProjectContext;
-use crate::deploy::rollback;
+use crate::context::ProjectContext;
 use crate::source::checkout::allow_flags;
 use crate::source::release::{Phase, Release, latest, log_error};
-use crate::target::select;
+use crate::{commands, select};
 
 impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
     /// A revision has no secrets, so they come from its newest commit, or else from the deployed one.
@@ -63,16 +63,16 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             .checkout_of(revision, request.revision.is_none())
             .await?;
         // A failed release may have moved the project.
-        let target = select::open(
+        let location = select::open(
             self.context.connection,
             self.context.options,
             &project,
             None,
         )
         .await?
-        .target;
+        .location;
         let context = &ProjectContext {
-            target,
+            location,
             ..self.context.with_project(&project)
         };
         let options = Up {
@@ -95,9 +95,14 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         }
         *phase = Phase::Deploy;
         if let Some((service, replicas)) = &request.scale {
-            Box::pin(rollback::scale(context, service, *replicas)).await?;
+            commands::replay(
+                context,
+                Replay::Scale(service.clone(), *replicas),
+                Up::default(),
+            )
+            .await?;
         } else if request.action == Action::Redeploy {
-            Box::pin(rollback::redeploy(context, options)).await?;
+            commands::replay(context, Replay::Redeploy, options).await?;
         } else {
             Box::pin(roll_back(context, revision, options)).await?;
         }
@@ -134,16 +139,13 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
 /// An old migration may refuse the newer schema, which must not keep the other services from returning.
 async fn roll_back(context: &ProjectContext<'_>, revision: &Revision, up: Up) -> Result<u64> {
     let attempt =
-        async |up| Box::pin(rollback::roll_back(context, Some(revision.number), up)).await;
+        async |up| commands::replay(context, Replay::Rollback(Some(revision.number)), up).await;
     let error = match attempt(up.clone()).await {
         Err(error) => error,
         done => return done,
     };
     let project = untrusted::definition(revision, &context.project.name)?;
-    let running = context
-        .target
-        .running(context, &context.observe().await?)
-        .await?;
+    let running = context.running(&context.observe().await?).await?;
     let (one_shot, others): (Vec<_>, Vec<_>) = project
         .services
         .values()

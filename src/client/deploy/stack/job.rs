@@ -5,10 +5,9 @@ use std::time::Duration;
 use orc_base::{Error, Result};
 use orc_commands::attach::{self, AttachOptions};
 use orc_commands::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
+use orc_compose::job::reply::Reply;
+use orc_compose::job::request::Change;
 use orc_compose::one_off::RunOptions;
-use orc_compose::plan::{Recreate, Up};
-use orc_compose::stack::job::Job;
-use orc_compose::stack::release::plan_job;
 use orc_compose::state::watcher::Watcher;
 use orc_host::container::AWAIT_ATTACH_LABEL;
 use orc_host::stream::Begin;
@@ -17,8 +16,8 @@ use orc_terminal::out;
 use tokio::time::Instant;
 
 use crate::containers::one_off::slug;
-use crate::deploy::execute::ProjectContext;
-use crate::stack::release;
+use crate::context::ProjectContext;
+use crate::submit::unexpected_reply;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// If the task is still pending after this long, the reason is printed.
@@ -31,23 +30,22 @@ pub(crate) async fn run(
     mut options: RunOptions,
     detach: bool,
 ) -> Outcome {
-    if options.name.is_some() || !options.ports.is_empty() {
-        return Err(
-            Error::unsupported("`--name` and `--publish` apply only to a single host").into(),
-        );
-    }
     options.interactive &= !detach;
     if !detach {
         // The node starts the task before this client can attach.
         options.labels.push(format!("{AWAIT_ATTACH_LABEL}=true"));
     }
-    let job = Job {
-        service: service.to_owned(),
-        slug: slug(),
-        options,
+    let (remove, service) = (options.remove, service.to_owned());
+    let Reply::OneOff { name, .. } = context
+        .submit(Change::Run {
+            service,
+            options: options.into(),
+            slug: slug(),
+        })
+        .await?
+    else {
+        return Err(unexpected_reply().into());
     };
-    let (name, remove) = (job.name(&context.project.name), job.options.remove);
-    create(context, &job).await?;
     if context.options.dry_run {
         return Ok(OK);
     }
@@ -80,42 +78,6 @@ pub(crate) async fn run(
         services.remove_service(&name).await?;
     }
     outcome
-}
-
-/// Starts any dependencies that are not running, and creates the job once they meet their conditions.
-async fn create(context: &ProjectContext<'_>, job: &Job) -> Result<()> {
-    let up = Up {
-        services: vec![job.service.clone()],
-        no_deps: job.options.no_deps,
-        remove_orphans: job.options.remove_orphans,
-        pull: job.options.pull,
-        build: job.options.build,
-        recreate_dependencies: Recreate::Never,
-        ..Up::default()
-    };
-    let (up, observed) = context
-        .refresh_images(up, context.observe().await?, "run")
-        .await?;
-    let plan = async || {
-        let (project, stack, deployed) =
-            release::prepare(context, &up, &observed, Some(job)).await?;
-        plan_job(&project, &stack, &deployed, &up, job)
-    };
-    let (mut planned, mut _lock) = (plan().await?, None);
-    // An `up` may be waiting for this command's work, so take the lock only if the plan changes more than the
-    // job.
-    if planned
-        .operations()
-        .iter()
-        .filter(|step| step.action.verb() != "wait")
-        .count()
-        > 1
-    {
-        _lock = Some(context.lock().await?);
-        planned = plan().await?;
-    }
-    out::warnings(&planned.warnings);
-    context.execute(&planned, "run").await
 }
 
 /// Waits until the task is starting, and returns its container ID. Prints the reason if it stays pending.

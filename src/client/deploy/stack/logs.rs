@@ -6,16 +6,14 @@ use futures_util::TryStreamExt;
 use futures_util::stream::SelectAll;
 use orc_base::Result;
 use orc_compose::state::deployed::Deployed;
-use orc_compose::state::task_containers;
+use orc_compose::state::{names, task_containers};
 use orc_host::stream::LogOptions;
 use orc_host::swarm::LogTarget;
 use orc_terminal::out;
 use orc_terminal::prefix::Prefixes;
 
 use crate::containers;
-use crate::containers::names;
-use crate::deploy::execute::ProjectContext;
-use crate::stack::services::deployed;
+use crate::context::ProjectContext;
 
 /// Shows the logs of `services`, or of all. `index` selects one replica.
 pub(crate) async fn show(
@@ -25,7 +23,7 @@ pub(crate) async fn show(
     options: &LogOptions,
     mut prefixes: Prefixes,
 ) -> Result<()> {
-    let (cluster, initial) = (context.services().await?, deployed(context).await?);
+    let (cluster, initial) = (context.services().await?, context.deployed().await?);
     let mut replicas = replicas_by_task(&initial, services);
     if let (Some(index), [service]) = (index, services)
         && !replicas.values().any(|(_, number)| *number == index)
@@ -50,7 +48,7 @@ pub(crate) async fn show(
     while let Some((key, entry)) = streams.try_next().await? {
         if !replicas.contains_key(&entry.task) {
             replicas.extend(replicas_by_task(
-                &deployed(context).await.unwrap_or_default(),
+                &context.deployed().await.unwrap_or_default(),
                 services,
             ));
         }

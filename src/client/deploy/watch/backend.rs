@@ -2,12 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use orc_base::Result;
+use orc_base::{Result, os};
+use orc_compose::job::reply::Reply;
+use orc_compose::job::request::{Change, Query};
 use orc_compose::model::Project;
+use orc_compose::model::develop::WatchAction;
+use orc_compose::plan::Up;
+use orc_compose::record::paths;
+use orc_compose::watch::rule::Rule;
 use orc_host::stream::Stream;
 use orc_terminal::progress::Mode;
 
-use crate::deploy::options::RunOptions;
+use crate::context::ProjectContext;
+use crate::options::RunOptions;
+use crate::submit::unexpected_reply;
 
 /// A container of a service.
 pub struct Replica {
@@ -78,4 +86,62 @@ pub fn always_build_watched(project: &mut Project) {
             service.pull_policy = Some("build".into());
         }
     }
+}
+
+/// See [`Backend::rebuild`].
+pub(super) async fn rebuild(
+    context: &ProjectContext<'_>,
+    services: &BTreeSet<String>,
+    up: Up,
+    prune: bool,
+) -> Result<bool> {
+    let reply = context
+        .submit(Change::Rebuild {
+            services: services.iter().cloned().collect(),
+            up,
+            prune,
+        })
+        .await?;
+    Ok(matches!(reply, Reply::Changed(true)))
+}
+
+/// Rules that redeploy a service when a read-only file that was sent as a copy changes. A real bind mount would show the
+/// change immediately.
+pub(super) async fn rules_for_sent_files(
+    context: &ProjectContext<'_>,
+    up: &Up,
+) -> Result<Vec<Rule>> {
+    let (project, mut rules) = (context.project, Vec::new());
+    let Reply::SentFiles(sent) = context
+        .submit(Change::Query(Query::SentFiles(up.clone())))
+        .await?
+    else {
+        return Err(unexpected_reply());
+    };
+    for service in up
+        .scope(project)?
+        .iter()
+        .filter_map(|name| project.services.get(name))
+    {
+        for (path, _) in paths::binds(project, service).filter(|(_, mount)| mount.read_only) {
+            let tree = sent.iter().find(|tree| tree.path == os::daemon_path(path));
+            rules.extend(
+                tree.zip(os::canonicalize(path).ok())
+                    .map(|(tree, path)| Rule {
+                        service: service.name.clone(),
+                        path,
+                        action: WatchAction::Rebuild,
+                        target: None,
+                        exec: None,
+                        initial_sync: false,
+                        ignore: tree.hidden.iter().map(os::to_slash).collect(),
+                        include: Vec::new(),
+                        context: None,
+                        definition_files: Vec::new(),
+                        key_files: Default::default(),
+                    }),
+            );
+        }
+    }
+    Ok(rules)
 }

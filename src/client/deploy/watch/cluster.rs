@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use orc_base::Result;
-use orc_compose::plan::{Build, Goal, Up};
+use orc_compose::plan::Up;
 use orc_host::container::stop::StopOptions;
 use orc_host::stream::Stream;
 use orc_host::swarm::{Membership, TaskState};
 
-use crate::deploy::execute::ProjectContext;
+use crate::context::ProjectContext;
 use crate::stack::services;
-use crate::watch::backend::{Backend, RebuildOptions, Replica, with_dependents};
+use crate::watch::backend::{Backend, RebuildOptions, Replica, rebuild, with_dependents};
 
 /// How often to poll for new tasks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -68,13 +68,6 @@ impl Backend for ClusterBackend<'_> {
     }
 
     async fn rebuild(&self, services: &BTreeSet<String>) -> Result<bool> {
-        let context = &self.context;
-        let _lock = context.lock().await?;
-        let build = Goal::Build(Build {
-            services: services.iter().cloned().collect(),
-            ..Build::default()
-        });
-        context.apply(&build, "build").await?;
         let up = Up {
             services: services.iter().cloned().collect(),
             scale: self.up.scale.clone(),
@@ -82,16 +75,7 @@ impl Backend for ClusterBackend<'_> {
             refreshed: true,
             ..Up::default()
         };
-        // Do not wait for the update: the next change may be the fix for one that is stuck.
-        let plan = context
-            .plan(&Goal::Up(up))
-            .await?
-            .filter(|action| action.verb() != "wait");
-        context.execute(&plan, "up").await?;
-        if self.prune {
-            crate::files::collect_garbage(context, false).await;
-        }
-        Ok(!plan.is_empty())
+        rebuild(&self.context, services, up, self.prune).await
     }
 
     async fn restart(&self, services: &BTreeSet<String>) -> Result<()> {

@@ -1,21 +1,20 @@
-//! The watch backend for a project on this host. Rebuilds and restarts are ordinary plans.
+//! The watch backend for a project on this host. Rebuilds and restarts are ordinary jobs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt};
 use orc_base::{Kind, Result};
-use orc_compose::plan::{self, Build, BuildPolicy, Goal, PullPolicy, Recreate, Restart, Up};
-use orc_compose::state::labels;
-use orc_compose::state::observe::observe;
+use orc_compose::job::request::Change;
+use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Restart, Up};
+use orc_compose::state::{labels, names};
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter, State};
 use orc_host::event::{EventFilter, Subject};
 use orc_host::stream::Stream;
 
-use crate::containers::names;
-use crate::deploy::execute::ProjectContext;
-use crate::watch::backend::{Backend, RebuildOptions, Replica, with_dependents};
+use crate::context::ProjectContext;
+use crate::watch::backend::{Backend, RebuildOptions, Replica, rebuild, with_dependents};
 
 #[derive(Clone)]
 pub struct HostBackend<'a> {
@@ -35,44 +34,6 @@ impl<'a> HostBackend<'a> {
             up,
             prune: rebuilds.prune,
         }
-    }
-
-    /// The IDs of the services' images.
-    async fn images(&self, services: &BTreeSet<String>) -> Result<BTreeSet<String>> {
-        let mut ids = BTreeSet::new();
-        for service in services
-            .iter()
-            .filter_map(|name| self.context.project.service(name))
-        {
-            let image = service.image_name(&self.context.project.name);
-            match self.context.host.inspect_image(&image).await {
-                Ok(image) => drop(ids.insert(image.id)),
-                Err(error) if error.kind() == Kind::NotFound => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(ids)
-    }
-
-    /// Removes the images that lost their last tag. Images that are in use stay.
-    async fn prune(&self, before: &BTreeSet<String>, after: &BTreeSet<String>) {
-        for id in before.difference(after) {
-            let inspected = self.context.host.inspect_image(id).await;
-            if inspected.is_ok_and(|image| image.tags.is_empty()) {
-                let _ = self.context.host.remove_image(id, false).await;
-            }
-        }
-    }
-
-    /// Returns whether the plan had any steps.
-    async fn apply(&self, goal: &Goal, verb: &str) -> Result<bool> {
-        let context = &self.context;
-        let _lock = context.lock().await?;
-        // The plan's warnings were already printed when the project came up.
-        let observed = observe(&*self.context.host, &self.context.project.name).await?;
-        let plan = plan::plan(self.context.project, &observed, goal)?;
-        context.execute(&plan, verb).await?;
-        Ok(!plan.is_empty())
     }
 }
 
@@ -103,13 +64,7 @@ impl Backend for HostBackend<'_> {
     }
 
     async fn rebuild(&self, services: &BTreeSet<String>) -> Result<bool> {
-        let before = self.images(services).await?;
-        let build = Goal::Build(Build {
-            services: services.iter().cloned().collect(),
-            ..Build::default()
-        });
-        self.apply(&build, "build").await?;
-        let up = Goal::Up(Up {
+        let up = Up {
             services: with_dependents(self.context.project, services),
             no_deps: true,
             recreate: Recreate::Diverged,
@@ -120,21 +75,17 @@ impl Backend for HostBackend<'_> {
             start: true,
             wait: false,
             ..self.up.clone()
-        });
-        let changed = self.apply(&up, "up").await?;
-        if self.prune {
-            self.prune(&before, &self.images(services).await?).await;
-        }
-        Ok(changed)
+        };
+        rebuild(&self.context, services, up, self.prune).await
     }
 
     async fn restart(&self, services: &BTreeSet<String>) -> Result<()> {
-        let goal = Goal::Restart(Restart {
+        let change = Change::Restart(Restart {
             services: services.iter().cloned().collect(),
             timeout: self.up.timeout,
             no_deps: false,
         });
-        self.apply(&goal, "restart").await.map(drop)
+        self.context.submit(change).await.map(drop)
     }
 }
 

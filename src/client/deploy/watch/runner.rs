@@ -22,7 +22,7 @@ use orc_host::stream::Output;
 use orc_terminal::prefix::Prefixes;
 use orc_terminal::{escape, out};
 
-use crate::deploy::execute::ProjectContext;
+use crate::context::ProjectContext;
 use crate::watch::backend::{Backend, Replica};
 use crate::watch::notify::{Listener, WatchEvent, listen};
 use crate::watch::patterns::warning;
@@ -41,7 +41,7 @@ impl Watch {
         context: &ProjectContext<'_>,
         up: &orc_compose::plan::Up,
     ) -> Result<()> {
-        let rules = crate::files::watch_rules(context, up).await?;
+        let rules = crate::watch::backend::rules_for_sent_files(context, up).await?;
         if !rules.is_empty() {
             self.rules.extend(rules);
             self.listener = listen(&self.rules)?;

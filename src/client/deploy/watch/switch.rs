@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use orc_base::{Error, Result};
 
-use crate::deploy::execute::ProjectContext;
+use crate::context::ProjectContext;
 use crate::watch::host::HostBackend;
 use crate::watch::runner::{Runner, Watch, print_status};
 

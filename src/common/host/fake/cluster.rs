@@ -53,7 +53,6 @@ struct ClusterState {
     tasks: Vec<Task>,
     sources: BTreeMap<(SourceKind, String), Source>,
     networks: BTreeMap<String, Network>,
-    histories: BTreeMap<String, serde_json::Value>,
 }
 
 impl FakeCluster {
@@ -726,22 +725,6 @@ impl Services for FakeCluster {
         let mut tasks = self.list_tasks().await?;
         tasks.retain(|task| services.iter().any(|service| service.id == task.service));
         Ok(ProjectState { services, tasks })
-    }
-
-    async fn shared_history(&self, project: &str) -> Result<serde_json::Value> {
-        let histories = &self.lock_as_manager()?.histories;
-        Ok(histories.get(project).cloned().unwrap_or_default())
-    }
-
-    async fn set_shared_history(&self, project: &str, history: &serde_json::Value) -> Result<()> {
-        let histories = &mut self.lock_as_manager()?.histories;
-        histories.insert(project.to_owned(), history.clone());
-        Ok(())
-    }
-
-    /// A test runs one command at a time.
-    async fn lock_project_in_cluster(&self, _: &str) -> Result<Stream<bool>> {
-        Ok(crate::stream::lease(true, ()))
     }
 
     async fn create_source(&self, kind: SourceKind, spec: &SourceSpec) -> Result<String> {

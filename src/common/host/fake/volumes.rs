@@ -76,6 +76,11 @@ pub(crate) fn write(host: &FakeHost, name: &str, content: &VolumeContent) -> Res
 }
 
 impl FakeHost {
+    /// Removes a volume, also if containers use it.
+    pub fn forget_volume(&self, name: &str) {
+        self.lock().volumes.remove(name);
+    }
+
     /// Returns the content of a file that was written to a volume.
     pub fn volume_file(&self, volume: &str, path: &str) -> Option<Vec<u8>> {
         self.lock().volume_files.get(volume)?.get(path).cloned()

@@ -21,7 +21,7 @@ use crate::wire::build::BUILD;
 use crate::wire::message::ErrorResponse;
 
 /// Size limit of one line of a JSON stream.
-const MAX_LINE: usize = 4 << 20;
+const MAX_LINE: usize = 64 << 20;
 
 /// The receiver of the client methods that `endpoints!` derives.
 pub(crate) trait Peer {

@@ -213,18 +213,6 @@ impl Services for Client {
         self.connections.watch_project(project).await
     }
 
-    async fn shared_history(&self, project: &str) -> Result<serde_json::Value> {
-        self.connections.shared_history(project).await
-    }
-
-    async fn set_shared_history(&self, project: &str, history: &serde_json::Value) -> Result<()> {
-        self.connections.set_shared_history(project, history).await
-    }
-
-    async fn lock_project_in_cluster(&self, project: &str) -> Result<Stream<bool>> {
-        self.connections.lock_project_in_cluster(project).await
-    }
-
     async fn remove_network(&self, name: &str) -> Result<()> {
         ApiRequest::delete(RequestUri::with_name("/networks/{}", name))
             .execute(&self.connections)

@@ -42,6 +42,22 @@ pub trait Settings: Send + Sync {
     fn proxy_variables(&self) -> Vec<(String, String)> {
         Vec::new()
     }
+
+    /// The user and group of `keep-id`.
+    fn user_ids(&self) -> (u32, u32) {
+        let (uid, gid) = os::effective_ids();
+        let sudo = |name| {
+            std::env::var(name)
+                .ok()?
+                .parse()
+                .ok()
+                .filter(|_| os::is_root())
+        };
+        (
+            sudo("SUDO_UID").unwrap_or(uid),
+            sudo("SUDO_GID").unwrap_or(gid),
+        )
+    }
 }
 
 /// For a client that does not act for a user, such as one that connects two nodes.
@@ -70,16 +86,9 @@ impl dyn Settings {
 
     pub(super) fn apply_to_container(&self, mut spec: ContainerSpec) -> ContainerSpec {
         if let UserNamespace::KeepId(keep) = &mut spec.userns {
-            let (uid, gid) = os::effective_ids();
-            let sudo = |name| {
-                std::env::var(name)
-                    .ok()?
-                    .parse()
-                    .ok()
-                    .filter(|_| os::is_root())
-            };
-            keep.host_uid = keep.host_uid.or(sudo("SUDO_UID")).or(Some(uid));
-            keep.host_gid = keep.host_gid.or(sudo("SUDO_GID")).or(Some(gid));
+            let (uid, gid) = self.user_ids();
+            (keep.host_uid, keep.host_gid) =
+                (keep.host_uid.or(Some(uid)), keep.host_gid.or(Some(gid)));
         }
         for (name, value) in self.proxy_variables() {
             if !spec

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::{InitSpec, JoinTokenSpec, LocalState, ProjectState, QuorumReport};
-use serde_json::Value;
 
 use crate::client::request::ApiRequest;
 
@@ -62,13 +61,4 @@ endpoints! {
 
     GET "/orc/v1/cluster/projects/{}/changes" (Can("watch", "pods"), Empty)
     fn watch_project([name] project: &str) -> Stream<()> as lines;
-
-    GET "/orc/v1/cluster/projects/{}/history" (Can("get", "secrets"), Empty)
-    fn shared_history([name] project: &str) -> Value as json;
-
-    PUT "/orc/v1/cluster/projects/{}/history" (Can("update", "secrets"), Json)
-    fn set_shared_history([name] project: &str, [&json] history: &Value) -> () as empty;
-
-    POST "/orc/v1/cluster/projects/{}/lock" (Can("create", "leases.coordination.k8s.io"), Empty)
-    fn lock_project_in_cluster([name] project: &str) -> Stream<bool> as lines;
 }

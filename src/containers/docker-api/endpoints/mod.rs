@@ -9,6 +9,7 @@ mod macros;
 mod backups;
 mod cluster;
 mod host;
+mod jobs;
 mod monitoring;
 mod projects;
 mod sources;
@@ -20,6 +21,7 @@ pub(crate) static TABLES: &[&[crate::server::route::Endpoint]] = &[
     cluster::MEMBERSHIP,
     cluster::PROJECTS,
     host::HOST,
+    jobs::JOBS,
     monitoring::HEALTH,
     monitoring::TELEMETRY,
     projects::FILES,

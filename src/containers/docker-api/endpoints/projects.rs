@@ -1,4 +1,4 @@
-//! The routes of a Compose project's record, files and HTTP routes, and of uploaded directories.
+//! The routes of a Compose project's files and HTTP routes, and of uploaded directories.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,6 @@ use orc_host::ingress::{
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::{AttachRequest, PathState, ProjectFiles};
 use orc_host::volume::writers::{PlaceUse, WriterQuery};
-use serde_json::Value;
 
 use crate::client::Client;
 use crate::client::project_files::NodeFiles;
@@ -34,21 +33,6 @@ endpoints! {
             self.connections.update_mirror(name, body).await
         }
     }
-
-    GET "/orc/v1/compose/{}/history" (Admin, Empty)
-    fn history([checked_name] project: &Name) -> Value as json;
-
-    PUT "/orc/v1/compose/{}/history" (Admin, JsonUpTo(crate::storage::MAX_HISTORY_BYTES))
-    fn set_history([checked_name] project: &Name, [json] history: Value) -> () as empty;
-
-    POST "/orc/v1/compose/{}/lock" (Admin, Empty)
-    fn lock_project([checked_name] project: &Name) -> Stream<bool> as lines;
-
-    GET "/orc/v1/compose/{}/handover" (Admin, Empty)
-    fn handover([checked_name] project: &Name) -> Value as json;
-
-    PUT "/orc/v1/compose/{}/handover" (Admin, Json)
-    fn set_handover([checked_name] project: &Name, [json] journal: Value) -> () as empty;
 
     POST "/orc/v1/staging" (Admin, Stream)
     fn upload([stream] tar: Stream<Bytes>) -> Stream<StagingDirectory> as lines;

@@ -26,6 +26,7 @@ use crate::buildkit::BuildKit;
 use crate::convert::path;
 use crate::convert::unsupported::printable;
 use crate::health::Health;
+use crate::projects::{Jobs, Tenant};
 use crate::server::query::Query;
 use crate::server::resolver::HostResolver;
 use crate::sources::Sources;
@@ -35,6 +36,9 @@ use crate::storage::Storage;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to keep discarding a body that the handler has stopped reading.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Opens another connection of the same user to this server, in memory.
+pub(crate) type Loopback = Arc<dyn Fn() -> tokio::io::DuplexStream + Send + Sync>;
 
 /// The argument of every handler.
 pub(crate) struct Call {
@@ -52,6 +56,9 @@ pub(crate) struct Call {
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
     pub(crate) backups: Option<Arc<dyn Backups>>,
     pub(crate) sources: Option<Arc<dyn Sources>>,
+    pub(crate) jobs: Option<Arc<dyn Jobs>>,
+    pub(crate) tenant: Option<Tenant>,
+    pub(crate) loopback: Loopback,
     /// This host's HTTP ingress routes.
     pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -229,6 +236,6 @@ pub(crate) async fn discard(mut chunks: Stream<Bytes>) {
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, rest).await;
 }
 
-fn supported<T>(service: Option<T>, what: &str) -> Result<T> {
+pub(super) fn supported<T>(service: Option<T>, what: &str) -> Result<T> {
     service.ok_or_else(|| Error::unsupported(format!("this server does not support {what}")))
 }

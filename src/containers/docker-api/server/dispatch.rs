@@ -23,14 +23,14 @@ use crate::buildkit::BuildKit;
 use crate::convert::info::{API_VERSION, MIN_API_VERSION, format_version};
 use crate::convert::registry::{PROXY_HEADER, proxies_from_header};
 use crate::health::Health;
-use crate::server::audit;
-use crate::server::call::{Call, discard, is_from_orc};
+use crate::projects::{Jobs, Tenant};
+use crate::server::call::{Call, Loopback, discard, is_from_orc};
 use crate::server::query::Query;
 use crate::server::reply::{self, Reply};
 use crate::server::resolver::HostResolver;
 use crate::server::route::{self, Endpoint, Match};
 use crate::server::routes::endpoints;
-use crate::server::scoped;
+use crate::server::{audit, scoped};
 use crate::sources::Sources;
 use crate::storage::Storage;
 
@@ -44,6 +44,8 @@ pub(crate) struct Shared {
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
     pub(crate) backups: Option<Arc<dyn Backups>>,
     pub(crate) sources: Option<Arc<dyn Sources>>,
+    pub(crate) jobs: Option<Arc<dyn Jobs>>,
+    pub(crate) tenant: Option<Tenant>,
     /// This host's HTTP ingress routes.
     pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -54,19 +56,31 @@ pub(crate) struct Shared {
     pub(crate) server: HeaderValue,
 }
 
-pub(crate) async fn handle(
-    shared: &Shared,
-    peer: Option<UCred>,
-    request: Request<Incoming>,
-) -> Reply {
+/// The other end of a connection.
+#[derive(Clone)]
+pub(crate) struct Peer {
+    pub(crate) credentials: Option<UCred>,
+    /// It is one of the daemon's own jobs.
+    pub(crate) is_job: bool,
+    pub(crate) loopback: Loopback,
+}
+
+pub(crate) async fn handle(shared: &Shared, peer: Peer, request: Request<Incoming>) -> Reply {
     let is_head = request.method() == "HEAD";
     let path = audit::redacted_path(request.uri().path());
-    let span = tracing::info_span!("request", method = %request.method(), path);
+    let span = if peer.is_job {
+        tracing::info_span!("job", path)
+    } else {
+        tracing::info_span!("request", method = %request.method(), path)
+    };
+    let is_request = !peer.is_job;
     let mut reply = match route(shared, peer, request).instrument(span.clone()).await {
         Ok(reply) => reply,
         Err(error) => reply::error(&error),
     };
-    span.in_scope(|| tracing::debug!(status = reply.status().as_u16(), "responded"));
+    if is_request {
+        span.in_scope(|| tracing::debug!(status = reply.status().as_u16(), "responded"));
+    }
     if is_head {
         *reply.body_mut() = body::full("");
     }
@@ -83,11 +97,7 @@ fn add_headers(headers: &mut HeaderMap, shared: &Shared) {
     headers.insert(SERVER, shared.server.clone());
 }
 
-async fn route(
-    shared: &Shared,
-    peer: Option<UCred>,
-    mut request: Request<Incoming>,
-) -> Result<Reply> {
+async fn route(shared: &Shared, peer: Peer, mut request: Request<Incoming>) -> Result<Reply> {
     let (version, path) = route::split_version(request.uri().path());
     if let Some(version) = version {
         check_version(version)?;
@@ -142,6 +152,9 @@ async fn route(
         volume_data: shared.volume_data.clone(),
         backups: shared.backups.clone(),
         sources: shared.sources.clone(),
+        jobs: shared.jobs.clone(),
+        tenant: shared.tenant.clone(),
+        loopback: peer.loopback,
         ingress: shared.ingress.clone(),
         clock: shared.clock.clone(),
         name,
@@ -158,7 +171,7 @@ async fn route(
             .filter(|name| !name.is_empty())
             .or(call.query.get("name"));
         let request = audit::Request {
-            peer,
+            peer: peer.credentials,
             method: route.method,
             pattern: route.pattern,
             name: orc_base::redact::image(name.unwrap_or_default()),

@@ -135,22 +135,39 @@ fn reply_without_upgrade(body: Incoming, stdio: Stdio) -> Reply {
 
 async fn serve_upgraded(upgrade: OnUpgrade, stdio: Stdio) -> Result<()> {
     let broken = |error: hyper::Error| Error::unavailable(error.to_string());
-    let parts = upgrade
+    match upgrade
         .await
         .map_err(broken)?
         .downcast::<TokioIo<UnixStream>>()
-        .map_err(|_| Error::internal("the connection is not a unix socket"))?;
-    relay(parts.io.into_inner(), parts.read_buf, stdio).await
+    {
+        Ok(parts) => relay_socket(parts.io.into_inner(), parts.read_buf, stdio).await,
+        Err(pipe) => {
+            relay(
+                tokio::io::split(TokioIo::new(pipe)),
+                Bytes::new(),
+                stdio,
+                Client { socket: None },
+            )
+            .await
+        }
+    }
+}
+
+async fn relay_socket(stream: UnixStream, buffered: Bytes, stdio: Stdio) -> Result<()> {
+    let socket = Some(UnixStream::from_std(
+        stream.as_fd().try_clone_to_owned()?.into(),
+    )?);
+    relay(stream.into_split(), buffered, stdio, Client { socket }).await
 }
 
 /// Relays both directions until the process exits or the client disconnects. `buffered` holds the client's
 /// bytes that were read along with the request.
-async fn relay(stream: UnixStream, buffered: Bytes, stdio: Stdio) -> Result<()> {
-    let socket: std::os::unix::net::UnixStream = stream.as_fd().try_clone_to_owned()?.into();
-    let client = Client {
-        socket: UnixStream::from_std(socket)?,
-    };
-    let (reader, mut writer) = stream.into_split();
+async fn relay(
+    (reader, mut writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+    buffered: Bytes,
+    stdio: Stdio,
+    client: Client,
+) -> Result<()> {
     let mut output = stdio.output;
     let send = async {
         if stdio.awaits_head {
@@ -174,24 +191,26 @@ async fn relay(stream: UnixStream, buffered: Bytes, stdio: Stdio) -> Result<()> 
 
 /// The client's end of a connection.
 struct Client {
-    /// A duplicate descriptor, so that watching it does not consume the writer's readiness events.
-    socket: UnixStream,
+    /// A duplicate descriptor, so that watching it does not consume the writer's readiness events. A job's pipe has
+    /// none, and its end is noticed by the next write.
+    socket: Option<UnixStream>,
 }
 
 impl Client {
     /// Waits until the client has closed both directions.
     async fn wait_for_disconnect(&self) {
+        let Some(socket) = &self.socket else {
+            return std::future::pending().await;
+        };
         loop {
-            match self.socket.ready(Interest::WRITABLE).await {
+            match socket.ready(Interest::WRITABLE).await {
                 Ok(ready) if !ready.is_write_closed() => {}
                 _ => return,
             }
             // Clear the readiness, so that the next iteration waits for a new event.
-            let _ = self
-                .socket
-                .try_io(Interest::WRITABLE, || -> std::io::Result<()> {
-                    Err(std::io::ErrorKind::WouldBlock.into())
-                });
+            let _ = socket.try_io(Interest::WRITABLE, || -> std::io::Result<()> {
+                Err(std::io::ErrorKind::WouldBlock.into())
+            });
         }
     }
 
@@ -201,24 +220,31 @@ impl Client {
     /// loses output that arrives in the same read as the head.
     async fn wait_until_drained(&self) {
         let mut delay = Duration::from_millis(1);
-        while self.unread_bytes().is_ok_and(|bytes| bytes > 0) {
+        while self
+            .socket
+            .as_ref()
+            .is_some_and(|socket| Self::unread_bytes(socket).is_ok_and(|bytes| bytes > 0))
+        {
             tokio::time::sleep(delay).await;
             delay = MAX_HEAD_POLL_INTERVAL.min(delay * 2);
         }
     }
 
     /// `SIOCOUTQ`, which on a Unix socket counts the buffers that the peer has not read (unix(7)).
-    fn unread_bytes(&self) -> rustix::io::Result<libc::c_int> {
+    fn unread_bytes(socket: &UnixStream) -> rustix::io::Result<libc::c_int> {
         use rustix::ioctl::{Getter, Opcode, ioctl};
         const SIOCOUTQ: Opcode = libc::TIOCOUTQ as Opcode;
         // SAFETY: SIOCOUTQ writes one `int` through its argument.
-        unsafe { ioctl(&self.socket, Getter::<SIOCOUTQ, libc::c_int>::new()) }
+        unsafe { ioctl(socket, Getter::<SIOCOUTQ, libc::c_int>::new()) }
     }
 
     /// Whether the client has closed both directions.
     fn is_disconnected(&self) -> bool {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
-        let mut fds = [PollFd::new(&self.socket, PollFlags::empty())];
+        let Some(socket) = &self.socket else {
+            return false;
+        };
+        let mut fds = [PollFd::new(socket, PollFlags::empty())];
         let no_wait = Timespec {
             tv_sec: 0,
             tv_nsec: 0,
@@ -312,7 +338,7 @@ mod tests {
             input: Some(Box::pin(input)),
             ..stdio(Box::pin(stream::pending()))
         };
-        let task = tokio::spawn(relay(server_end, Bytes::from_static(b"ea"), silent));
+        let task = tokio::spawn(relay_socket(server_end, Bytes::from_static(b"ea"), silent));
         let (reader, mut writer) = client_end.into_split();
         writer.write_all(b"rly").await.unwrap();
         // A half-close is not a disconnect.
@@ -331,7 +357,7 @@ mod tests {
         server_end.write_all(b"head").await.unwrap();
         let output = stream::iter([Ok(Bytes::from_static(b"output"))]);
         let stdio = stdio(Box::pin(output)).for_docker_client(DetachKeys::default());
-        tokio::spawn(relay(server_end, Bytes::new(), stdio));
+        tokio::spawn(relay_socket(server_end, Bytes::new(), stdio));
         // A slow client.
         tokio::time::sleep(Duration::from_millis(50)).await;
         let mut buffer = [0; 64];
@@ -350,7 +376,11 @@ mod tests {
             count.fetch_add(1, Ordering::SeqCst);
             Ok(Bytes::from(vec![0; 64 * 1024]))
         });
-        let task = tokio::spawn(relay(server_end, Bytes::new(), stdio(Box::pin(endless))));
+        let task = tokio::spawn(relay_socket(
+            server_end,
+            Bytes::new(),
+            stdio(Box::pin(endless)),
+        ));
         let mut before = usize::MAX;
         // The stream stops being polled once the socket buffers are full.
         while polled.load(Ordering::SeqCst) != before {
@@ -370,7 +400,11 @@ mod tests {
     async fn sending_client_sees_eof_not_reset() {
         let (server_end, client_end) = UnixStream::pair().unwrap();
         let output = stream::iter([Ok(Bytes::from_static(b"bye"))]);
-        let task = tokio::spawn(relay(server_end, Bytes::new(), stdio(Box::pin(output))));
+        let task = tokio::spawn(relay_socket(
+            server_end,
+            Bytes::new(),
+            stdio(Box::pin(output)),
+        ));
         let (mut reader, mut writer) = client_end.into_split();
         for _ in 0..100 {
             writer.write_all(&[7; 4096]).await.unwrap();
@@ -397,10 +431,10 @@ mod tests {
                 ..stdio(Box::pin(stream::pending()))
             };
             let client = Client {
-                socket: UnixStream::from_std(
-                    server_end.as_fd().try_clone_to_owned().unwrap().into(),
-                )
-                .unwrap(),
+                socket: Some(
+                    UnixStream::from_std(server_end.as_fd().try_clone_to_owned().unwrap().into())
+                        .unwrap(),
+                ),
             };
             drop(client_end);
             let received = receive(

@@ -28,8 +28,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::buildkit::BuildKit;
 use crate::health::Health;
+use crate::projects::{Jobs, Tenant};
 use crate::server::audit;
-use crate::server::dispatch::{self, Shared};
+use crate::server::call::Loopback;
+use crate::server::dispatch::{self, Peer, Shared};
 use crate::server::resolver::HostResolver;
 use crate::server::scoped::Authorize;
 use crate::sources::Sources;
@@ -64,6 +66,9 @@ pub struct Options {
     pub volume_data: Option<Arc<dyn VolumeData>>,
     pub backups: Option<Arc<dyn Backups>>,
     pub sources: Option<Arc<dyn Sources>>,
+    pub jobs: Option<Arc<dyn Jobs>>,
+    /// The user of a namespace, for the jobs that it submits.
+    pub tenant: Option<Tenant>,
     /// If `None`, the [`LocalIngress`] routes respond with 501.
     pub ingress: Option<Arc<dyn LocalIngress>>,
     /// Receives the mutating requests.
@@ -82,6 +87,8 @@ impl Default for Options {
             volume_data: None,
             backups: None,
             sources: None,
+            jobs: None,
+            tenant: None,
             ingress: None,
             audit: None,
         }
@@ -110,18 +117,18 @@ pub async fn serve(
     Ok(())
 }
 
-/// Serves one connection of a user who is limited to a namespace.
-pub fn serve_scoped(
+/// Serves one connection. With `authorize`, its user is limited to a namespace.
+pub fn serve_stream(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     host: Arc<dyn Host>,
     membership: Arc<dyn Membership>,
     options: Options,
-    authorize: Authorize,
+    authorize: Option<Authorize>,
 ) -> BoxFuture<'static, Result<()>> {
     let served = serve_http(
         stream,
-        None,
-        shared(host, membership, options, Some(authorize)),
+        (None, false),
+        shared(host, membership, options, authorize),
         CancellationToken::new(),
     );
     Box::pin(served.map_err(|error| Error::unavailable(error.to_string())))
@@ -145,6 +152,8 @@ fn shared(
         volume_data: options.volume_data,
         backups: options.backups,
         sources: options.sources,
+        jobs: options.jobs,
+        tenant: options.tenant,
         ingress: options.ingress,
         audit: options.audit,
         authorize,
@@ -160,11 +169,11 @@ async fn serve_connection(
     let peer = stream.peer_cred().ok();
     let line = timeout(HEADER_READ_TIMEOUT, take_unescaped_line(&mut stream));
     match stop.run_until_cancelled(line).await {
-        Some(Ok(Ok(None))) => serve_http(stream, peer, shared, stop).await,
+        Some(Ok(Ok(None))) => serve_http(stream, (peer, false), shared, stop).await,
         Some(Ok(Ok(Some(line)))) => {
             let (reader, writer) = stream.into_split();
             let stream = tokio::io::join(Cursor::new(line).chain(reader), writer);
-            serve_http(stream, peer, shared, stop).await
+            serve_http(stream, (peer, false), shared, stop).await
         }
         Some(Ok(Err(_)) | Err(_)) | None => Ok(()),
     }
@@ -194,12 +203,17 @@ async fn take_unescaped_line(stream: &mut UnixStream) -> io::Result<Option<Vec<u
 
 async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    peer: Option<UCred>,
+    (credentials, is_job): (Option<UCred>, bool),
     shared: Arc<Shared>,
     stop: CancellationToken,
 ) -> hyper::Result<()> {
+    let peer = Peer {
+        credentials,
+        is_job,
+        loopback: loopback(credentials, shared.clone(), stop.clone()),
+    };
     let service = service_fn(move |request| {
-        let shared = shared.clone();
+        let (shared, peer) = (shared.clone(), peer.clone());
         async move { Ok::<_, Infallible>(dispatch::handle(&shared, peer, request).await) }
     });
     let connection = http1::Builder::new()
@@ -211,4 +225,19 @@ async fn serve_http(
         .with_upgrades();
     let stop = stop.cancelled();
     server::graceful(connection, stop, |open| open.graceful_shutdown()).await
+}
+
+fn loopback(credentials: Option<UCred>, shared: Arc<Shared>, stop: CancellationToken) -> Loopback {
+    /// Of each direction.
+    const BUFFER_BYTES: usize = 256 << 10;
+    Arc::new(move || {
+        let (client, server) = tokio::io::duplex(BUFFER_BYTES);
+        tokio::spawn(serve_http(
+            server,
+            (credentials, true),
+            shared.clone(),
+            stop.clone(),
+        ));
+        client
+    })
 }

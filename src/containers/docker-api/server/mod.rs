@@ -22,6 +22,7 @@ pub(crate) mod health;
 pub(crate) mod hijack;
 pub(crate) mod images;
 pub(crate) mod ingress;
+pub(crate) mod jobs;
 pub mod listen;
 pub(crate) mod networks;
 pub(crate) mod nodes;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use orc_base::{Context, Error, Kind, Result};
 use orc_compose::record::Record;
@@ -26,7 +27,7 @@ use crate::inventory::owners::{Boundary, NamedBy, released_image};
 use crate::inventory::volumes;
 
 pub(crate) struct ProjectState<'a> {
-    pub(super) daemon: &'a Daemon,
+    pub(super) daemon: &'a Arc<Daemon>,
     pub(super) project: &'a ProjectDefinition,
     /// Without one-off containers.
     pub(crate) containers: Vec<Container>,
@@ -42,7 +43,10 @@ pub(crate) struct ProjectState<'a> {
 }
 
 impl<'a> ProjectState<'a> {
-    pub(crate) async fn read(daemon: &'a Daemon, project: &'a ProjectDefinition) -> Result<Self> {
+    pub(crate) async fn read(
+        daemon: &'a Arc<Daemon>,
+        project: &'a ProjectDefinition,
+    ) -> Result<Self> {
         let mut state = Self {
             daemon,
             project,

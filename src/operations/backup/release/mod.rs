@@ -4,6 +4,8 @@ mod contents;
 pub(crate) mod editor;
 mod supplement;
 
+use std::sync::Arc;
+
 use orc_base::Result;
 use orc_compose::model::Project;
 use orc_compose::record::definition::describe;
@@ -17,7 +19,7 @@ use crate::release::contents::Stored;
 
 /// Returns the definition and what it lacks. Without a usable record, that is the one which the client has `supplied`.
 pub(crate) async fn definition(
-    daemon: &Daemon,
+    daemon: &Arc<Daemon>,
     supplied: &ProjectDefinition,
 ) -> Result<(ProjectDefinition, Vec<String>)> {
     let (name, mut stored, mut observed) =

@@ -21,7 +21,6 @@ use orc_host::stream::{Bytes, Stream};
 use orc_image::images::Images;
 use orc_notation::digest::Digest;
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::runtime::{self, Handle};
 
 use super::project::{Disturbance, Project, SOURCE_DATE_EPOCH, USER, is_directory, walk};
@@ -276,21 +275,6 @@ impl Storage for Connection {
         updated.await.unwrap()
     }
 
-    async fn history(&self, _: &Name) -> Result<Value> {
-        unused()
-    }
-    async fn set_history(&self, _: &Name, _: Value) -> Result<()> {
-        unused()
-    }
-    async fn lock_project(&self, _: &Name) -> Result<Stream<bool>> {
-        unused()
-    }
-    async fn handover(&self, _: &Name) -> Result<Value> {
-        unused()
-    }
-    async fn set_handover(&self, _: &Name, _: Value) -> Result<()> {
-        unused()
-    }
     async fn directory_identity(&self, _: &Path) -> Result<Option<(u64, u64)>> {
         unused()
     }

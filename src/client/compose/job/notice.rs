@@ -1,0 +1,79 @@
+//! What a user should know about a change, besides its steps. The client words it.
+
+use std::path::PathBuf;
+
+use orc_host::system::doctor::BlockedPort;
+use serde::{Deserialize, Serialize};
+
+use crate::record::Location;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Notice {
+    /// Another command has the project's lock.
+    Waiting,
+    CanaryPassed(String),
+    CanaryAborted(String),
+    RollingBack {
+        services: Vec<String>,
+        revision: u64,
+    },
+    MovingProject {
+        from: Location,
+    },
+    ReturningProject {
+        to: Location,
+    },
+    /// The keys of the route settings that the new target has taken over.
+    AdoptedSettings {
+        keys: Vec<String>,
+        by: Location,
+    },
+    /// For this image.
+    StoringLogin(String),
+    CrossBuild {
+        image: String,
+        platform: String,
+        builder: String,
+    },
+    /// These services restart after a failure, unlike on a host.
+    DefaultRestarts(Vec<String>),
+    /// A move would take the data along.
+    CanMoveVolume {
+        volume: String,
+        node: String,
+    },
+    MovingVolume {
+        volume: String,
+        node: String,
+    },
+    RemovedVolume(String),
+    /// `earlier` has what its directory had.
+    CopiedBack {
+        volume: String,
+        earlier: PathBuf,
+    },
+    /// A restore has kept what it replaced.
+    KeptData {
+        source: String,
+        volume: String,
+    },
+    BackupsUnscheduled,
+    SourcePaused,
+    /// Each with its service.
+    Addresses(Vec<(String, String)>),
+    BlockedPorts(Vec<BlockedPort>),
+    NothingToKill,
+    NothingToRemove,
+    Removing(Vec<String>),
+}
+
+/// Receives what a user should know.
+pub trait Report {
+    fn warn(&self, text: &str);
+
+    fn notice(&self, notice: Notice);
+
+    fn warn_all(&self, texts: &[String]) {
+        texts.iter().for_each(|text| self.warn(text));
+    }
+}

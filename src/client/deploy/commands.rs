@@ -1,0 +1,269 @@
+//! The commands that do more on the client than submit one change.
+
+use orc_base::Result;
+use orc_commands::exit::{Failure, INTERRUPTED, OK, Outcome, exit_code, or_interrupted};
+use orc_compose::job::notice::Report;
+use orc_compose::job::reply::{Deployment, Reply};
+use orc_compose::job::request::{Change, Command, Query, Replay};
+use orc_compose::one_off::RunOptions;
+use orc_compose::plan::handover::whole_project;
+use orc_compose::plan::{self, Goal, Plan, Up};
+use orc_compose::record::Location;
+use orc_compose::stack::platforms::BuildPlatforms;
+use orc_docker_api::sources::{Action, Request};
+use orc_host::stream::LogOptions;
+use orc_terminal::out;
+use orc_terminal::prefix::Prefixes;
+use orc_terminal::progress::Mode;
+
+use crate::attach::follow::ServiceSelection;
+use crate::attach::foreground::{self, Exit, Foreground};
+use crate::containers::one_off;
+use crate::context::ProjectContext;
+use crate::scoped::check::require_socket;
+use crate::source::control;
+use crate::submit::{Terminal, unexpected_reply};
+use crate::watch::backend::RebuildOptions;
+use crate::watch::cluster::ClusterBackend;
+use crate::watch::host::HostBackend;
+use crate::watch::runner::{Runner, Watch};
+use crate::watch::switch::WatchSwitch;
+use crate::{attach, options, select, stack};
+
+/// The settings of an attached `up`.
+pub struct AttachOptions {
+    /// Log formatting and stop conditions.
+    pub options: foreground::Options,
+    /// The services whose logs are shown.
+    pub services: ServiceSelection,
+    /// The file watch to enable at startup, if any.
+    pub watch: Option<Watch>,
+    /// How watch rebuilds images.
+    pub rebuilds: RebuildOptions,
+}
+
+/// `up` in the foreground.
+pub async fn up_attached(
+    context: &ProjectContext<'_>,
+    up: Up,
+    attachment: AttachOptions,
+) -> Outcome {
+    let AttachOptions {
+        options,
+        services,
+        mut watch,
+        rebuilds,
+    } = attachment;
+    if let Some(watch) = &mut watch {
+        watch.add_uploaded_files(context, &up).await?;
+    }
+    let aborts = options.abort_on_container_exit
+        || options.abort_on_container_failure
+        || options.exit_code_from.is_some();
+    let locked = context.keeping_lock();
+    let reply = locked
+        .submit_interruptible(Change::Apply(up.clone(), Command::Attached { aborts }))
+        .await?;
+    if let Reply::Created {
+        up: start,
+        starts,
+        since,
+    } = reply
+    {
+        let mut switch = WatchSwitch::new(
+            context,
+            &up.services,
+            HostBackend::new(context, up.clone(), rebuilds),
+        );
+        if let Some(watch) = watch {
+            switch.enable_with(watch);
+        }
+        let foreground = Foreground::new(context, switch, options)?;
+        return match foreground
+            .run(locked, *start, (&starts, since), services)
+            .await?
+        {
+            Exit::Code(code) => Ok(exit_code(code)),
+            Exit::Interrupted => Err(Failure::silent(INTERRUPTED)),
+        };
+    }
+    drop(locked);
+    out::note("Services keep running after you detach; remove them with `orc down`");
+    let logs = async {
+        let shown = Vec::from_iter(services.shown.into_iter().flatten());
+        if shown.is_empty() {
+            return Ok(());
+        }
+        let prefixes = Prefixes::new(
+            options.ansi.stdout(),
+            options.no_log_prefix,
+            options.timestamps,
+        );
+        logs(
+            context,
+            &shown,
+            None,
+            &LogOptions {
+                follow: true,
+                ..LogOptions::default()
+            },
+            prefixes,
+        )
+        .await
+    };
+    let watches = async {
+        let Some(watch) = watch else { return Ok(()) };
+        follow_files(context, up, watch, rebuilds).await
+    };
+    or_interrupted(async {
+        tokio::try_join!(logs, watches)?;
+        Ok(OK)
+    })
+    .await
+}
+
+/// Prints the logs of `services`, or of all. `index` selects one replica.
+pub async fn logs(
+    context: &ProjectContext<'_>,
+    services: &[String],
+    index: Option<u64>,
+    options: &LogOptions,
+    prefixes: Prefixes,
+) -> Result<()> {
+    match context.location {
+        Location::Host => attach::logs::show(context, services, index, options, prefixes).await,
+        Location::Cluster => stack::logs::show(context, services, index, options, prefixes).await,
+    }
+}
+
+/// `watch`: brings the project up unless `no_up` is set, and runs until it is interrupted.
+pub async fn watch(
+    context: &ProjectContext<'_>,
+    up: Up,
+    no_up: bool,
+    mut watch: Watch,
+    rebuilds: RebuildOptions,
+) -> Outcome {
+    require_socket(context.connection, "`watch`")?;
+    watch.add_uploaded_files(context, &up).await?;
+    context
+        .submit_interruptible(Change::Apply(up.clone(), Command::Watch { no_up }))
+        .await?;
+    or_interrupted(async {
+        Ok(follow_files(context, up, watch, rebuilds)
+            .await
+            .map(|()| OK)?)
+    })
+    .await
+}
+
+/// Applies file changes to the running project. Returns only after an error.
+async fn follow_files(
+    context: &ProjectContext<'_>,
+    up: Up,
+    watch: Watch,
+    rebuilds: RebuildOptions,
+) -> Result<()> {
+    match context.location {
+        Location::Host => {
+            match Runner::new(context, HostBackend::new(context, up, rebuilds), watch)
+                .run()
+                .await? {}
+        }
+        Location::Cluster => {
+            match Runner::new(context, ClusterBackend::new(context, up, rebuilds), watch)
+                .run()
+                .await? {}
+        }
+    }
+}
+
+/// `run`: starts the service's dependencies, and then a one-off container.
+pub async fn run(
+    context: &ProjectContext<'_>,
+    service: &str,
+    options: RunOptions,
+    detach: bool,
+) -> Outcome {
+    match context.location {
+        Location::Host => one_off::run(context, service, &options, detach).await,
+        Location::Cluster => stack::job::run(context, service, options, detach).await,
+    }
+}
+
+/// Deploys a stored revision again, through the project's source if that has its secrets. Returns its number.
+pub async fn replay(context: &ProjectContext<'_>, which: Replay, up: Up) -> Result<u64> {
+    let number = match context
+        .submit(Change::Replay(which.clone(), up.clone()))
+        .await?
+    {
+        Reply::Revision(Some(number)) => return Ok(number),
+        Reply::AskSource(number) => number,
+        _ => return Err(unexpected_reply()),
+    };
+    let (action, scale) = match which {
+        Replay::Rollback(_) => (Action::Rollback, None),
+        Replay::Redeploy => (Action::Redeploy, None),
+        Replay::Scale(service, replicas) => (Action::Scale, Some((service, replicas))),
+    };
+    let request = Request {
+        action,
+        revision: Some(number),
+        scale,
+        allow_empty_volumes: up.allow_empty_volumes,
+        ..Request::default()
+    };
+    let output = |line: &str| {
+        if context.options.progress != Mode::Quiet || line.starts_with("warning: ") {
+            out::note(line);
+        }
+    };
+    let sources = context.connection.sources().await?;
+    control::run(&*sources, &context.project.name.parse()?, request, output)
+        .await
+        .map(|_| number)
+}
+
+/// `start`, `stop` or `restart` without the project's files: jobs, hooks and dependencies are those of the last good
+/// revision.
+pub async fn change_recorded_state(context: &ProjectContext<'_>, change: Change) -> Result<()> {
+    let record = context.record_or_empty().await?;
+    let project = match record
+        .good()
+        .next()
+        .filter(|revision| revision.author.is_none())
+    {
+        Some(revision) => {
+            &whole_project(&revision.definition(&context.project.name, &options::environment())?)
+        }
+        None => context.project,
+    };
+    context.with_project(project).submit(change).await.map(drop)
+}
+
+/// Plans `pull` or `build`, and prints the warnings. A project on the cluster is built for its nodes.
+pub async fn plan_images(context: &ProjectContext<'_>, goal: &Goal) -> Result<Plan> {
+    let mut platforms = BuildPlatforms::default();
+    if matches!(goal, Goal::Build(_))
+        && let Ok(located) = select::locate(context.connection, context.project, None).await
+        && located.deployment == Deployment::Only(Location::Cluster)
+        && let Reply::Platforms(found) = context.submit(Change::Query(Query::Platforms)).await?
+    {
+        platforms = found;
+    }
+    let observed = orc_compose::state::observe::Observed::new(
+        Vec::new(),
+        Vec::new(),
+        Vec::new(),
+        context.host.list_images().await?,
+    );
+    let plan = plan::plan(&platforms.apply(context.project), &observed, goal)?;
+    if !matches!(context.options.progress, Mode::Quiet | Mode::Json) {
+        platforms
+            .cross_builds(&plan)
+            .into_iter()
+            .for_each(|notice| Terminal.notice(notice));
+    }
+    out::warnings(&plan.warnings);
+    Ok(plan)
+}

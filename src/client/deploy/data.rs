@@ -1,9 +1,0 @@
-//! Where a project's data is, and the checks that keep its services with that data.
-
-pub(crate) mod guard;
-pub mod inventory;
-pub(crate) mod journal;
-pub mod outdated;
-pub(crate) mod paths;
-pub(crate) mod standby;
-pub(crate) mod writers;

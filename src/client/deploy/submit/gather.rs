@@ -1,0 +1,228 @@
+//! Reads what a job has to know about the client's files. The daemon gets the content of the project's own paths only.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use orc_archive::project::{Source, kind};
+use orc_base::{Context, Error, Result, fs, os};
+use orc_compose::job::request::{Change, Query, RestoreStep};
+use orc_compose::load::seccomp;
+use orc_compose::model::Project;
+use orc_compose::model::paths::{Answers, Encoded, Paths, Question, Stat, Tree};
+use orc_compose::record::backup;
+use orc_host::container::MAX_GIVEN_FILE;
+
+/// How much a change needs from the start. A job can always ask for more about paths.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+pub(super) enum Depth {
+    /// It runs no program.
+    Look,
+    Project,
+    Files,
+    /// Also the secrets, configs and backup password.
+    Release,
+}
+
+impl Depth {
+    pub(super) fn of(change: &Change) -> Self {
+        match change {
+            Change::Apply(..)
+            | Change::DeployStack(_)
+            | Change::FromDocker(_)
+            | Change::Restore(RestoreStep::Start { .. }) => Self::Release,
+            Change::Stop(_)
+            | Change::Kill(_)
+            | Change::Remove { .. }
+            | Change::Down(_)
+            | Change::Discard(_)
+            | Change::RemoveStack { .. } => Self::Project,
+            Change::Journal(_)
+            | Change::Lock { .. }
+            | Change::Abort(_)
+            | Change::ClearHistory
+            | Change::RunHooks { .. }
+            | Change::Query(
+                Query::Survey
+                | Query::Data
+                | Query::Confirm(_)
+                | Query::ConfirmReplacement(_)
+                | Query::ConfirmRelease(_),
+            ) => Self::Look,
+            _ => Self::Files,
+        }
+    }
+}
+
+/// The paths that a daemon may ask for.
+#[derive(Default)]
+pub(super) struct Checkout {
+    pub(super) is_remote: bool,
+    directories: BTreeSet<PathBuf>,
+    own: BTreeSet<PathBuf>,
+}
+
+impl Checkout {
+    /// Allows the paths of `project`, and returns the questions that its jobs always have.
+    pub(super) fn add(&mut self, project: &Project, depth: Depth) -> Vec<Question> {
+        let (directory, mut paths) = (&project.working_dir, project.relative_binds.clone());
+        let mut read = BTreeSet::new();
+        for service in project.services.values().chain(project.disabled.values()) {
+            let binds = service.volumes.iter().filter(|mount| mount.kind == "bind");
+            let sources = binds.filter_map(|mount| mount.source.as_ref().map(PathBuf::from));
+            paths.extend(sources.filter(|path| path.starts_with(directory)));
+            paths.extend(
+                seccomp::profile_path(service).map(|path| project.resolve_path(path.as_ref())),
+            );
+            for (references, sources) in [
+                (&service.secrets, &project.secrets),
+                (&service.configs, &project.configs),
+            ] {
+                read.extend(
+                    references
+                        .iter()
+                        .filter_map(|reference| sources.get(&reference.source)?.file.clone()),
+                );
+            }
+        }
+        paths.extend(
+            project
+                .secrets
+                .values()
+                .chain(project.configs.values())
+                .filter_map(|source| source.file.clone()),
+        );
+        if let Ok(Some(settings)) = backup::settings(project) {
+            paths.insert(settings.password_file.clone());
+            read.insert(settings.password_file);
+        }
+        let stats = paths
+            .iter()
+            .chain([directory])
+            .map(|path| Question::Stat(os::daemon_path(path)));
+        let read = read
+            .iter()
+            .filter(|path| depth == Depth::Release && path.is_file());
+        let questions = stats
+            .chain(read.map(|path| Question::Content(os::daemon_path(path))))
+            .collect();
+        self.directories.insert(directory.clone());
+        self.own.append(&mut paths);
+        questions
+    }
+
+    /// The inverse of [`os::daemon_path`].
+    pub(super) fn native(&self, path: &Path) -> PathBuf {
+        let mut known = self
+            .own
+            .iter()
+            .chain(&self.directories)
+            .flat_map(|known| known.ancestors());
+        let found =
+            known.find_map(|known| Some((known, path.strip_prefix(os::daemon_path(known)).ok()?)));
+        found.map_or(path.to_owned(), |(known, rest)| {
+            known.components().chain(rest.components()).collect()
+        })
+    }
+
+    fn own_path(&self, path: &Path) -> Result<PathBuf> {
+        let native = self.native(path);
+        let has_volume = |own: &PathBuf| {
+            own.starts_with(&native)
+                && self
+                    .directories
+                    .iter()
+                    .any(|directory| native.starts_with(directory))
+        };
+        if self.own.iter().any(|own| *own == native || has_volume(own)) {
+            return Ok(native);
+        }
+        Err(Error::denied(format!(
+            "the daemon asks for {}, which the project does not name",
+            path.display()
+        )))
+    }
+
+    pub(super) fn source(&self, tree: &Tree) -> Result<Source> {
+        let Tree {
+            path,
+            hidden,
+            as_root,
+            is_layer,
+        } = tree.clone();
+        let path = self.own_path(&path)?;
+        Ok(Source {
+            path: os::canonicalize(&path).unwrap_or(path),
+            hidden,
+            as_root,
+            is_layer,
+        })
+    }
+
+    /// Blocks.
+    pub(super) fn answer(&self, question: Question, answers: &mut Answers) {
+        match question {
+            Question::Stat(path) => drop(
+                answers
+                    .stats
+                    .insert(path.clone(), self.stat(&self.native(&path))),
+            ),
+            Question::Content(path) => {
+                let content = self
+                    .own_path(&path)
+                    .and_then(|own| fs::read_limited(&own, MAX_GIVEN_FILE as u64));
+                answers
+                    .contents
+                    .insert(path, content.map(|bytes| Encoded::new(&bytes)));
+            }
+            Question::Fingerprint(tree) => {
+                let fingerprint = self.source(&tree).and_then(|source| fingerprint(&source));
+                answers.fingerprints.push((tree, fingerprint));
+            }
+        }
+    }
+
+    fn stat(&self, path: &Path) -> Stat {
+        let mut stat = Stat {
+            kind: kind(path),
+            ..Stat::default()
+        };
+        if let Ok(metadata) = path.metadata() {
+            (stat.bytes, stat.mode, stat.owner) =
+                (metadata.len(), os::mode(&metadata), os::owner(&metadata));
+            stat.real_path = os::canonicalize(path).ok().map(os::daemon_path);
+            // Hosts made from one disk image have the same device and inode numbers.
+            stat.id = os::file_id(&metadata).filter(|_| !self.is_remote);
+            // Git keeps an empty directory only through a file such as `.gitkeep`.
+            stat.has_visible_files = path.read_dir().map_or(true, |entries| {
+                entries
+                    .flatten()
+                    .any(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
+            });
+        }
+        stat
+    }
+}
+
+pub(super) fn fingerprint(source: &Source) -> Result<String> {
+    source
+        .fingerprint()
+        .context(|| format!("read {}", source.path.display()))
+}
+
+/// Calls a function that reads through [`Project::paths`], on the client.
+pub fn with_files<T>(project: &Project, read: impl Fn(&Project) -> Result<T>) -> Result<T> {
+    let (mut project, mut checkout, mut answers) =
+        (project.clone(), Checkout::default(), Answers::default());
+    checkout.add(&project, Depth::Project);
+    // Each pass answers at least one of the project's finitely many questions.
+    loop {
+        project.paths = Paths::new(answers.clone());
+        let (result, missing) = (read(&project), project.paths.missing());
+        if missing.is_empty() {
+            return result;
+        }
+        missing
+            .into_iter()
+            .for_each(|question| checkout.answer(question, &mut answers));
+    }
+}

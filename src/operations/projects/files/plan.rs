@@ -1,0 +1,355 @@
+//! Decides which image or volume replaces each project file. Changes nothing on the server.
+
+mod writable;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use orc_base::{Error, Kind, Result};
+use orc_compose::model::Project;
+use orc_compose::model::paths::Tree;
+use orc_compose::plan::Up;
+use orc_compose::record::Location;
+use orc_compose::record::data::{Inventory, overlaps};
+use orc_compose::stack::sidecars::with_sidecars;
+use orc_host::volume::project_files::{DIRECTORY_LABEL, PathKind, PathState};
+
+use crate::files::mounts::{self, MountSource, Replacement, Replacements};
+use crate::files::names::with_location;
+use crate::files::server::{Options, ServerState};
+use crate::files::transfer::Transfer;
+use crate::files::{names, recorded, secrets};
+use crate::world::World;
+
+/// Rewrites the mounts of project files that the target does not have, and returns what to send for them.
+pub(crate) async fn prepare(
+    world: &World,
+    project: &mut Project,
+    up: &Up,
+    data: &Inventory,
+    location: Location,
+) -> Result<Transfer> {
+    let options = Options {
+        cluster: location == Location::Cluster,
+        allow_empty: up.allow_empty_volumes,
+    };
+    if project.relative_binds.is_empty() && !secrets::has_files(project) {
+        return Ok(Transfer::default());
+    }
+    // Small read-only files become configs, and Pod Security admission checks the other bind mounts.
+    if world.is_scoped() {
+        secrets::replace_empty_secrets(project);
+        return Ok(Transfer::default());
+    }
+    let mut server = ServerState::observe(world, project, options).await?;
+    let mut pairs = server.nodes.windows(2);
+    if pairs.any(|pair| pair[0].architecture != pair[1].architecture) {
+        server.platforms =
+            crate::stack::platforms::project_platforms(world, project, &server.services).await?;
+    }
+    let volumes = server.volume_names();
+    recorded::forget_missing(&*world.host, &server, project).await?;
+    let is_in_place = server.is_local
+        && !options.cluster
+        && project
+            .services
+            .values()
+            .all(|service| service.sent.is_empty());
+    let has_moved = |root: &PathBuf| {
+        data.path_of(project, root)
+            .is_some_and(|path| path != *root)
+    };
+    if is_in_place
+        && !project.remote.is_cached
+        && !mounts::writable_roots(project, BTreeSet::new())
+            .iter()
+            .any(has_moved)
+        && !volumes
+            .iter()
+            .any(|name| names::is_project_volume(project, name))
+    {
+        return Ok(Transfer::default());
+    }
+    let secret_roots = if is_in_place {
+        BTreeSet::new()
+    } else {
+        secrets::bind_mount_large_files(project)?
+    };
+    let held = volumes
+        .into_iter()
+        .filter(|name| server.volume_node(name).is_some());
+    let mut roots = mounts::writable_roots(
+        project,
+        held.filter_map(|name| names::volume_path(project, name))
+            .collect(),
+    );
+    roots.extend(secret_roots.iter().cloned());
+    for path in mounts::written_by_disabled(project)
+        .filter(|path| server.is_local && !project.paths.is_file(path))
+    {
+        if !roots.iter().any(|root| path.starts_with(root)) {
+            roots.insert(path.to_owned());
+        }
+    }
+    roots.retain(|root| {
+        !mounts::services_mounting(project, root).is_empty() && !is_recorded(project, root)
+    });
+    let info = world.host.info().await?;
+    let mut planner = Planner {
+        project,
+        server: &server,
+        up,
+        data,
+        selected: if options.cluster {
+            with_sidecars(project, &up.services)?
+        } else {
+            project.services.keys().cloned().collect()
+        },
+        as_root: info.security.iter().any(|name| name == "rootless"),
+        roots,
+        secret_roots,
+        chosen: BTreeMap::new(),
+        transfer: Transfer {
+            cluster: options.cluster,
+            ..Transfer::default()
+        },
+    };
+    let replacements = planner.plan_all().await?;
+    let Planner {
+        mut transfer,
+        as_root,
+        ..
+    } = planner;
+    let services = project.services.iter().map(|(name, service)| {
+        let replacements = recorded::restore(project, service, replacements.clone());
+        transfer.sent.insert(
+            name.clone(),
+            recorded::capture(project, service, &replacements),
+        );
+        (
+            name.clone(),
+            replacements.apply(
+                project,
+                &secrets::restore_secrets(project, service, &replacements),
+            ),
+        )
+    });
+    let services = services.collect();
+    transfer.warnings.extend(recorded::replaced_files(
+        project,
+        &services,
+        &up.scope(project)?,
+        data,
+    ));
+    project.services = services;
+    secrets::send_small_files(project, &server, as_root, &mut transfer.sent).await?;
+    if options.cluster {
+        secrets::replace_empty_secrets(project);
+    }
+    Ok(transfer)
+}
+
+/// Whether a rollback restores every mount of `path` from the server's copies.
+fn is_recorded(project: &Project, path: &Path) -> bool {
+    let mounts = project.services.values().flat_map(|service| {
+        let own = mounts::binds(project, service).filter(|(source, _)| *source == path);
+        own.map(|(_, mount)| service.sent.contains_key(&mount.target))
+    });
+    mounts.reduce(|all, one| all && one) == Some(true)
+}
+
+struct Planner<'a> {
+    project: &'a Project,
+    server: &'a ServerState,
+    up: &'a Up,
+    data: &'a Inventory,
+    /// Only the read-only files of these services are needed.
+    selected: BTreeSet<String>,
+    as_root: bool,
+    /// The paths that get a volume.
+    roots: BTreeSet<PathBuf>,
+    /// The roots that are secrets.
+    secret_roots: BTreeSet<PathBuf>,
+    /// The node chosen for each root so far, keyed by [`names::volume`].
+    chosen: BTreeMap<String, String>,
+    transfer: Transfer,
+}
+
+impl Planner<'_> {
+    async fn plan_all(&mut self) -> Result<Replacements> {
+        let mut replacements = Replacements::default();
+        for root in self.roots.clone() {
+            if let Some(replacement) = self.plan_writable(&root).await? {
+                replacements.shared.insert(root, replacement);
+            }
+        }
+        for path in self.sources() {
+            let users = mounts::services_mounting(self.project, &path);
+            if users.iter().any(|user| self.selected.contains(&user.name))
+                && !self.roots.iter().any(|root| path.starts_with(root))
+                && !is_recorded(self.project, &path)
+                && let Some(replacement) = self.plan_read_only(&path).await?
+            {
+                replacements.read_only.insert(path, replacement);
+            }
+        }
+        Ok(replacements)
+    }
+
+    fn sources(&self) -> BTreeSet<PathBuf> {
+        let binds = self
+            .project
+            .services
+            .values()
+            .flat_map(|service| mounts::binds(self.project, service));
+        binds.map(|(path, _)| path.to_owned()).collect()
+    }
+
+    /// The client's copy of `path`, excluding subpaths that have their own volume.
+    fn source(&self, path: &Path) -> Tree {
+        let nested = self.roots.iter().filter(|root| *root != path);
+        Tree {
+            path: path.to_owned(),
+            hidden: nested
+                .filter_map(|root| Some(root.strip_prefix(path).ok()?.to_owned()))
+                .collect(),
+            as_root: self.as_root,
+            is_layer: false,
+        }
+    }
+
+    fn replacement(&self, path: &Path, backing: MountSource, is_file: bool) -> Replacement {
+        let real_path = self.project.paths.real_path(path);
+        Replacement {
+            backing,
+            file: real_path
+                .file_name()
+                .filter(|_| is_file)
+                .unwrap_or_default()
+                .into(),
+            version: String::new(),
+        }
+    }
+
+    /// The name and fingerprint of the image of `path`; `None` for a secret.
+    fn image(&mut self, path: &Path) -> Result<Option<(String, String)>> {
+        let mut source = self.source(path);
+        source.is_layer = true;
+        for secret in secrets::secrets_in(self.project, path).into_keys() {
+            if secret == Path::new("") {
+                return Ok(None);
+            }
+            source.hidden.insert(secret);
+        }
+        let fingerprint = self.project.paths.fingerprint(&source)?;
+        let name = names::image_prefix(self.project) + &fingerprint;
+        self.transfer.images.insert(name.clone(), source);
+        Ok(Some((name, fingerprint)))
+    }
+
+    /// A rollback from another machine must not take missing files for empty directories.
+    fn check_checkout(&self, path: &Path) -> Result<()> {
+        if self.project.paths.is_dir(&self.project.working_dir) {
+            return Ok(());
+        }
+        Err(Error::not_found(format!(
+            "{} is neither here nor on the server: run this command where the project's files are",
+            path.display()
+        )))
+    }
+
+    /// Whether a container, another project or a service of an inactive profile writes to a read-only source.
+    fn has_other_writer(&self, path: &Path, remote: &PathState) -> bool {
+        let mut volumes = self.server.local_volumes.iter();
+        let is_bound = volumes.any(|volume| {
+            !names::is_project_volume(self.project, &volume.name)
+                && volume
+                    .labels
+                    .get(DIRECTORY_LABEL)
+                    .is_some_and(|bound| overlaps(path, Path::new(bound)))
+        });
+        is_bound
+            || remote.writer.is_some() && !self.roots.iter().any(|root| root.starts_with(path))
+            || mounts::written_by_disabled(self.project).any(|written| {
+                written.starts_with(path)
+                    && !self.roots.iter().any(|root| written.starts_with(root))
+            })
+    }
+
+    async fn plan_read_only(&mut self, path: &Path) -> Result<Option<Replacement>> {
+        let (server, client_kind) = (self.server, self.project.paths.kind(path)?);
+        let cluster = server.options.cluster;
+        let remote = server
+            .inspect("", path, cluster && !server.is_local)
+            .await?;
+        if client_kind == PathKind::Missing && !remote.kind.has_content() {
+            self.check_checkout(path)?;
+        }
+        let is_empty = !client_kind.has_content()
+            && self.source(path).hidden.is_empty()
+            && !remote.kind.has_content();
+        if [client_kind, remote.kind].contains(&PathKind::Special)
+            || !cluster
+                && !self.project.remote.is_cached
+                && (server.is_local || remote.kind.has_content())
+            || is_empty && client_kind == PathKind::Missing
+        {
+            return Ok(Some(self.replacement(path, MountSource::Path, false)));
+        }
+        let whole = Tree {
+            hidden: BTreeSet::new(),
+            ..self.source(path)
+        };
+        let differs = !server.is_local
+            && remote.kind.has_content()
+            && self.project.paths.fingerprint(&whole).ok() != remote.fingerprint;
+        let reason = if differs {
+            "the server has its own, which differs".to_owned()
+        } else {
+            match self.image(path) {
+                Ok(image) => {
+                    if self.has_other_writer(path, &remote) {
+                        self.transfer.warnings.push(format!(
+                            "{} is sent as a copy, so its services do not see what others write to it: share a named volume, or remove `:ro`",
+                            with_location(self.project, path)
+                        ));
+                    }
+                    return Ok(image.map(|(name, _)| {
+                        self.replacement(
+                            path,
+                            MountSource::Image(name),
+                            client_kind == PathKind::File,
+                        )
+                    }));
+                }
+                Err(error)
+                    if server.is_local
+                        && matches!(error.kind(), Kind::Denied | Kind::Exhausted) =>
+                {
+                    error.to_string()
+                }
+                Err(error) => return Err(error),
+            }
+        };
+        self.transfer.warnings.push(format!(
+            "{} is not sent, so its services run only on the node that has it: {reason}",
+            with_location(self.project, path)
+        ));
+        let name = names::volume(self.project, path);
+        if server.volume_node(&name).is_none() {
+            self.transfer
+                .volumes
+                .push(self.bind_placement(&name, "", path));
+        }
+        let mut replacement = self.replacement(path, volume(name), remote.kind == PathKind::File);
+        replacement.version = remote.fingerprint.unwrap_or_default();
+        Ok(Some(replacement))
+    }
+}
+
+fn volume(name: String) -> MountSource {
+    MountSource::Volume {
+        name,
+        labels: BTreeMap::new(),
+    }
+}

@@ -1,0 +1,304 @@
+//! Executes a deployment, and stores it in the project's record before and afterwards.
+
+use std::collections::BTreeSet;
+
+use orc_base::{Error, Result};
+use orc_compose::job::notice::Report;
+use orc_compose::load::files::member_override;
+use orc_compose::plan::{Plan, Recreate, Up};
+use orc_compose::record::{Outcome, Record, Revision, Running};
+use orc_compose::state::task_containers;
+use orc_docker_api::sources::is_in_checkout;
+
+use crate::context::ProjectContext;
+use crate::files::manifest;
+use crate::record;
+use crate::release::failed_update::Undo;
+use crate::release::state::RecordedState;
+
+/// The command's plan has succeeded. If its job then needs more, the next one must not force anything again.
+#[derive(Clone)]
+pub(crate) struct Released;
+
+impl RecordedState {
+    /// The user's project as a revision.
+    pub(crate) fn describe(
+        &self,
+        context: &ProjectContext<'_>,
+        plan: &Plan,
+        by: &str,
+    ) -> Result<Revision> {
+        let mut intent =
+            Revision::describe(context.project, &self.observed, context.world.now(), by)?;
+        for (name, files) in manifest::describe(context, &plan.sent) {
+            intent
+                .services
+                .entry(name)
+                .and_modify(|service| service.files = files);
+        }
+        intent.commit.clone_from(&context.project.commit);
+        Ok(intent)
+    }
+
+    /// Completes `intent`, and returns the services that `up` brings up to date.
+    fn prepare(
+        &self,
+        context: &ProjectContext<'_>,
+        up: &Up,
+        intent: &mut Revision,
+    ) -> Result<BTreeSet<String>> {
+        intent.user.clone_from(&context.options.user);
+        intent.waited = up.wait;
+
+        intent.author = context
+            .world
+            .tenant
+            .as_ref()
+            .map(|tenant| tenant.user.clone());
+        intent.outcome = if up.start {
+            Outcome::Succeeded
+        } else {
+            Outcome::Created
+        };
+        for (name, count) in &up.scale {
+            intent
+                .services
+                .entry(name.clone())
+                .and_modify(|service| service.replicas = Some(*count));
+        }
+        let mut deployed = context.target.scope(context.project, up)?;
+        deployed.retain(|name| {
+            up.recreate_of(name) != Recreate::Never || !self.running.services.contains_key(name)
+        });
+        Ok(deployed)
+    }
+
+    /// Records a command that failed before it had a plan, so that a rollback does not undo the release before it.
+    pub(crate) async fn reject(
+        mut self,
+        context: &ProjectContext<'_>,
+        up: &Up,
+        by: &str,
+        error: Error,
+    ) -> Error {
+        if !self.record.revisions.is_empty()
+            && let Ok(mut intent) = self.describe(context, &Plan::default(), by)
+            && let Ok(deployed) = self.prepare(context, up, &mut intent)
+            && self.record.begin(&intent, &deployed, &self.running).is_ok()
+            && let Some(latest) = self.record.revisions.last_mut()
+        {
+            latest.outcome = Outcome::Failed;
+            self.save(context).await;
+        }
+        error
+    }
+
+    /// Executes `plan`. A failed update is rolled back if the Compose file asks for that.
+    pub(crate) async fn execute(
+        mut self,
+        context: &ProjectContext<'_>,
+        up: &Up,
+        plan: &Plan,
+        mut intent: Revision,
+        verb: &str,
+    ) -> Result<()> {
+        if context.options.dry_run {
+            return context.execute(plan, verb).await;
+        }
+        // If the client has failed to get an image, that fails the revision below.
+        let _ = context.need_images(plan, verb);
+        context.world.job.check_inputs()?;
+        let deployed = self.prepare(context, up, &mut intent)?;
+        self.record.member = context.options.member.clone().or(self.record.member.take());
+        let environment = context
+            .project
+            .selected
+            .clone()
+            .or(self.record.environment.clone());
+        // A release that fails must not end a protection.
+        self.record.environment = self
+            .record
+            .environment
+            .take()
+            .filter(|last| last.protected)
+            .or(environment.clone());
+        // Only a source can replay its revisions, which it knows by their directory.
+        self.record.keeps_latest = !is_in_checkout(&intent.working_dir)
+            && self
+                .record
+                .revisions
+                .last()
+                .is_some_and(|latest| is_in_checkout(&latest.working_dir));
+        let before = self.running.clone();
+        // A revision that failed on its certificate or did not settle can succeed without starting anything. One that lacks a hook cannot.
+        let services = || context.project.services.values();
+        if (context.is_from_source() || services().any(|service| service.route.is_some()))
+            && services().all(|service| service.post_start.is_empty())
+            && let Some(latest) = self.record.revisions.last_mut()
+        {
+            latest.incomplete = false;
+        }
+        if plan.is_empty() {
+            context.execute(plan, verb).await?;
+        } else {
+            let mut staying = before.clone();
+            let removals = plan
+                .operations()
+                .iter()
+                .filter(|step| step.action.verb() == "remove");
+            for name in removals
+                .filter_map(|step| step.service.as_ref())
+                .filter(|name| context.project.service(name).is_none())
+            {
+                staying.services.remove(name);
+            }
+            self.record.begin(&intent, &deployed, &staying)?;
+            let settles = context.is_from_source() && verb != "rollback";
+            self.record
+                .mark_incomplete(plan.has_interim_specs || settles);
+            self.save(context).await;
+            let mut outcome = context.execute_for_outcome(plan, verb).await;
+            if settles && outcome.result.is_ok() {
+                // An interrupted attempt may have created the containers.
+                let attempts = self
+                    .record
+                    .revisions
+                    .iter()
+                    .rev()
+                    .take_while(|revision| !revision.outcome.is_good());
+                let began = attempts.last().unwrap_or(&intent).time;
+                let was_up = |name: &str| before.services.get(name).is_some_and(|old| old.is_up);
+                outcome.result =
+                    Box::pin(crate::release::crash_loops::settle(context, began, was_up)).await;
+            }
+            if let Err(failure) = outcome.result {
+                self.record.mark_incomplete(outcome.misses_hooks);
+                return Err(Box::pin(self.fail(
+                    context,
+                    plan,
+                    &deployed,
+                    &outcome.rollbacks,
+                    failure,
+                ))
+                .await);
+            }
+            context.turn.set_stage(Some(Released));
+            if !self.observe_again(context).await {
+                return Ok(());
+            }
+            crate::data::paths::identify(context, &mut self.record.data, &deployed).await;
+        }
+        self.record.environment = environment;
+        self.find_images(context, &deployed).await;
+        self.record
+            .succeed(&intent, &deployed, (&before, &self.running), &self.observed)?;
+        self.remember_good_paths();
+        self.save(context).await;
+        // `watch` has `--prune` for this.
+        if verb != "watch" {
+            context
+                .target
+                .remove_old_builds(context, &self.record, &self.observed.images)
+                .await;
+        }
+        Ok(())
+    }
+
+    /// The failure is recorded before [`or_undo`](crate::release::failed_update::or_undo) runs the `rollbacks`,
+    /// whose containers are not those of the failed revision.
+    async fn fail(
+        mut self,
+        context: &ProjectContext<'_>,
+        plan: &Plan,
+        deployed: &BTreeSet<String>,
+        rollbacks: &[(String, Option<String>)],
+        failure: Error,
+    ) -> Error {
+        let before = self.clone();
+        if self.observe_again(context).await {
+            self.record
+                .fail(Outcome::Failed, &self.running, &self.observed);
+            self.save(context).await;
+        }
+        let undo = Undo::new(before, self, plan, deployed, rollbacks, failure.clone());
+        context.turn.set_stage(Some(undo));
+        failure
+    }
+
+    /// Only its node knows the image ID of a task. It is asked once for each version.
+    async fn find_images(&mut self, context: &ProjectContext<'_>, services: &BTreeSet<String>) {
+        let mut unknown = Vec::new();
+        let running = self.running.clone();
+        for (name, found) in
+            self.running.services.iter_mut().filter(|(name, found)| {
+                services.contains(*name) && found.container.image_id.is_empty()
+            })
+        {
+            let known = self
+                .record
+                .version_of(name, &running)
+                .map(|version| &version.services[name].image_id);
+            match known.filter(|id| !id.is_empty()) {
+                Some(id) => found.container.image_id.clone_from(id),
+                None => unknown.push(&mut found.container),
+            }
+        }
+        let reported = unknown
+            .iter()
+            .map(|container| (*container).clone())
+            .collect();
+        for (container, inspected) in unknown
+            .into_iter()
+            .zip(task_containers::inspect_all(&*context.world.host, reported).await)
+        {
+            container.image_id = inspected.image_id;
+        }
+    }
+}
+
+/// Fails if the project was deployed with the override file of a group member, which it now lacks.
+pub(crate) fn check_member(context: &ProjectContext<'_>, record: &Record) -> Result<()> {
+    let project = context.project;
+    let (Some(member), Some(first), false) = (
+        &record.member,
+        project.files.first(),
+        context.options.is_in_group,
+    ) else {
+        return Ok(());
+    };
+    let file = member_override(first, member);
+    if project.files.contains(&file) || !project.paths.is_file(&file) {
+        return Ok(());
+    }
+    Err(Error::conflict(format!(
+        "project {} was deployed here as member {member} of a group: use that member's context, or pass all files with `-f`, including {}",
+        project.name,
+        file.display()
+    )))
+}
+
+/// Its containers may be ready, which would otherwise make it `recovered`.
+pub(crate) fn mark_failed(revision: &mut Revision) {
+    (revision.outcome, revision.incomplete) = (Outcome::Failed, true);
+}
+
+/// Changes the latest revision if it `is_own`, and returns its number.
+pub(crate) async fn amend(
+    context: &ProjectContext<'_>,
+    is_own: impl Fn(&Revision) -> bool,
+    change: impl FnOnce(&mut Revision),
+) -> Option<u64> {
+    let mut record = record::read(context).await.ok()?;
+    let latest = record
+        .revisions
+        .last_mut()
+        .filter(|latest| is_own(latest))?;
+    let number = latest.number;
+    change(latest);
+    if let Err(error) = record::write(context, &mut record, &Running::default(), false).await {
+        context.warn(&format!(
+            "the status of revision {number} was not saved: {error}"
+        ));
+    }
+    Some(number)
+}

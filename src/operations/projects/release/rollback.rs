@@ -1,0 +1,247 @@
+//! Restores a project or single services from the revision history.
+
+use orc_base::{Context as _, Error, Result};
+use orc_compose::job::notice::Report;
+use orc_compose::job::reply::Reply;
+use orc_compose::job::request::Replay;
+use orc_compose::plan::{Goal, Pull, Recreate, Stop, Up};
+use orc_compose::record::{Revision, untrusted};
+use orc_docker_api::sources::is_in_checkout;
+
+use crate::context::ProjectContext;
+use crate::data::journal;
+use crate::protection::settings;
+use crate::release::replay;
+use crate::release::revision::Released;
+use crate::release::state::RecordedState;
+use crate::{push, routes};
+
+pub(crate) async fn replay(context: &ProjectContext<'_>, which: Replay, up: Up) -> Result<Reply> {
+    context.lock().await?;
+    let mut state = RecordedState::open(context, context.observe().await?).await?;
+    let mut revision = choose(context, &which, &state).await?;
+    // Only a project's source has the secrets of its commits.
+    if is_in_checkout(&revision.working_dir) && push::source(context).await?.is_some() {
+        return Ok(Reply::AskSource(revision.number));
+    }
+    let remove = state.record.added_since(&revision, &state.running);
+    let (up, verb) = match which {
+        Replay::Rollback(_) => (
+            Up {
+                rollback: true,
+                unchanged: revision.unchanged_services(&state.running),
+                remove,
+                ..up
+            },
+            "rollback",
+        ),
+        Replay::Redeploy => {
+            pull_again(context, &mut state, &mut revision).await?;
+            (
+                Up {
+                    rollback: true,
+                    recreate: if context.turn.stage::<Released>().is_some() {
+                        Recreate::default()
+                    } else {
+                        Recreate::Force
+                    },
+                    remove,
+                    ..up
+                },
+                "redeploy",
+            )
+        }
+        Replay::Scale(service, replicas) => {
+            revision = replay::with_started(revision, &service);
+            (
+                Up {
+                    services: vec![service.clone()],
+                    scale: [(service, replicas)].into(),
+                    no_deps: true,
+                    recreate: Recreate::Never,
+                    ..Up::default()
+                },
+                "scale",
+            )
+        }
+    };
+    deploy(context, state, &revision, up, verb).await?;
+    Ok(Reply::Revision(Some(revision.number)))
+}
+
+/// The revision that a rollback returns to. A later job of the command would find the one before.
+#[derive(Clone)]
+struct Chosen(u64);
+
+async fn choose(
+    context: &ProjectContext<'_>,
+    which: &Replay,
+    state: &RecordedState,
+) -> Result<Revision> {
+    let (record, last) = (&state.record, state.record.good().next());
+    let revision = match which {
+        Replay::Rollback(number) => {
+            let number = context
+                .turn
+                .stage()
+                .map(|Chosen(number)| number)
+                .or(*number);
+            let revision =
+                number.map_or_else(|| record.rollback_target(), |number| record.find(number))?;
+            context.turn.set_stage(Some(Chosen(revision.number)));
+            if !revision.outcome.is_good() {
+                context.warn(&format!(
+                    "revision {} has the status `{}`",
+                    revision.number,
+                    revision.outcome.as_str()
+                ));
+            }
+            push::pause(context, "rollback").await?;
+            revision
+        }
+        Replay::Redeploy => {
+            last.ok_or_else(|| Error::not_found("no good revision to deploy again"))?
+        }
+        Replay::Scale(service, _) => record
+            .version_of(service, &state.running)
+            .or(last)
+            .ok_or_else(|| {
+                Error::not_found(format!(
+                    "project {} has no recorded revision: run `orc up` in its directory once",
+                    context.project.name
+                ))
+            })?,
+    };
+    Ok(revision.clone())
+}
+
+/// Gives `revision` the images that its tags name now.
+async fn pull_again(
+    context: &ProjectContext<'_>,
+    state: &mut RecordedState,
+    revision: &mut Revision,
+) -> Result<()> {
+    let mut pulled = untrusted::definition(revision, &context.project.name)?;
+    // The name of a local image may be someone else's on a registry.
+    pulled.services.retain(|name, service| {
+        service.build.is_none()
+            && revision.author.is_none()
+            && revision
+                .services
+                .get(name)
+                .is_some_and(|recorded| !recorded.digests.is_empty())
+    });
+    context
+        .with_project(&pulled)
+        .apply_from(&Goal::Pull(Pull::default()), &state.observed, "pull")
+        .await?;
+    for (name, service) in &mut revision.services {
+        if let Some(image) = state
+            .observed
+            .image(&service.image)
+            .filter(|_| pulled.services.contains_key(name))
+        {
+            (service.image_id, service.digests) = (image.id.clone(), image.digests.clone());
+        }
+    }
+    Ok(())
+}
+
+async fn deploy(
+    context: &ProjectContext<'_>,
+    mut state: RecordedState,
+    revision: &Revision,
+    mut up: Up,
+    verb: &str,
+) -> Result<()> {
+    journal::check_start(context, up.allow_empty_volumes).await?;
+    // Otherwise a restricted connection would become the author of what was reconciled.
+    state.save(context).await;
+    let world = &replay::permissions_of(context, revision).await?;
+    let context = &ProjectContext {
+        world,
+        ..context.clone()
+    };
+    let by = if verb == "rollback" {
+        format!("rollback to {}", revision.number)
+    } else {
+        verb.to_owned()
+    };
+    replay::fetch_images(context, &mut state, revision).await?;
+    let mut replayed = replay::load(context, &state, revision).await?;
+    if up.rollback {
+        replay::skip_completed_tools(&mut replayed.project, &state.record.completed);
+    }
+    let (context, project, mut intent) = (
+        &replayed.context(context),
+        &replayed.project,
+        replayed.revision.clone(),
+    );
+    up.remove.retain(|name| project.service(name).is_none());
+    context.run_providers(&up, verb).await?;
+    let goal = Goal::Up(up.clone());
+    state.observed.programs.clone_from(&context.local.programs);
+    let mut observed = state.observed.clone();
+    if up.rollback {
+        replay::restore_data(context, &state, &up, &mut observed).await?;
+    }
+    let mut plan = context.plan_from(&goal, &observed).await?;
+    replay::check_files(context, &mut intent, &up, &plan).await?;
+    // A service that was stopped then, and has been deployed since.
+    let is_newer = |name: &&String| {
+        !up.unchanged.contains(*name)
+            && state
+                .running
+                .services
+                .get(*name)
+                .is_some_and(|found| found.is_up)
+    };
+    let services = Vec::from_iter(project.disabled.keys().filter(is_newer).cloned());
+    if up.rollback && !services.is_empty() {
+        plan = context
+            .plan_from(
+                &Goal::Stop(Stop {
+                    services,
+                    timeout: up.timeout,
+                }),
+                &state.observed,
+            )
+            .await?
+            .then(plan);
+    }
+    for (name, service) in &mut intent.services {
+        (service.fingerprint, service.stopped) = (None, false);
+        service.replicas = service
+            .replicas
+            .or(project.service(name).map(|defined| defined.replicas()));
+    }
+    // Earlier releases did not list the services that had no container.
+    for (name, service) in Revision::describe(project, &state.observed, intent.time, verb)?.services
+    {
+        intent.services.entry(name).or_insert(service);
+    }
+    let intent = Revision {
+        time: context.world.now(),
+        by,
+        repeats: false,
+        incomplete: false,
+        ..intent
+    };
+    let has_definition = up.rollback && !context.options.dry_run && intent.is_deployable_file();
+    let was_down = state.running.services.is_empty();
+    if has_definition {
+        settings::ask_for_files(context).await;
+    }
+
+    state.execute(context, &up, &plan, intent, verb).await?;
+    context.finish(&goal).await?;
+    if has_definition {
+        settings::after_rollback(context, was_down).await?;
+    }
+    if up.wait && !context.options.dry_run {
+        routes::check_certificates(context)
+            .await
+            .context(|| format!("revision {} runs again", revision.number))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,321 @@
+//! Runs the commands as the command line does, once that has parsed its flags.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use orc_base::{Error, Result};
+use orc_compose::job::reply::Reply;
+use orc_compose::job::request::{self, Change, Origin, Replay};
+use orc_compose::load::{LoadOptions, load};
+use orc_compose::model::Project;
+use orc_compose::plan::{Down, Up};
+use orc_compose::record::Location;
+use orc_deploy::backup::restore::Restore;
+use orc_deploy::backup::series::{self, RestoreJournal};
+use orc_deploy::backup::session::{self, Session};
+use orc_deploy::connection::Connection as _;
+use orc_deploy::options::RunOptions;
+use orc_deploy::protection::{environment, settings};
+use orc_deploy::source::checkout::Checkout;
+use orc_deploy::source::release::Release;
+use orc_deploy::submit::unexpected_reply;
+use orc_deploy::{commands, select};
+use orc_docker_api::sources::{self, Job, Run};
+use orc_edits::{ClusterSystem as _, Command, System as _};
+use orc_host::Volumes as _;
+use orc_host::backup::{self, Scope};
+use orc_host::storage::in_use::References;
+use orc_host::swarm::volumes::local_volume;
+use orc_records::Document;
+use orc_terminal::progress::Mode;
+
+use crate::world::World;
+
+fn run_options(dry_run: bool) -> RunOptions {
+    RunOptions {
+        progress: Mode::Quiet,
+        ansi: Default::default(),
+        dry_run,
+        parallel: 8,
+        events: Default::default(),
+    }
+}
+
+fn load_checkout(directory: &Path) -> Result<Project> {
+    let file = std::fs::read_to_string(directory.join("compose.yaml"))?;
+    let env_name = orc_edits::environment(&file).map(str::to_owned);
+    Ok(load(&LoadOptions {
+        working_dir: directory.into(),
+        env_name,
+        ..LoadOptions::default()
+    })?
+    .project)
+}
+
+impl World {
+    pub(crate) async fn run(&self, directory: &Path, file: &str, command: &Command) -> Result<()> {
+        let options = run_options(matches!(command, Command::Plan));
+        match command {
+            Command::Push => return Box::pin(self.push(options, directory, file)).await,
+            Command::Prune => return self.prune().await,
+            Command::LoseNode => {
+                return self
+                    .process
+                    .cluster()
+                    .expect("a real cluster")
+                    .lose_worker()
+                    .await;
+            }
+            _ => {}
+        }
+        std::fs::create_dir_all(directory)?;
+        if !matches!(command, Command::UnconfirmedDown) {
+            std::fs::write(directory.join("compose.yaml"), file)?;
+        }
+        let mut project = Project::default();
+        project.name = "shop".into();
+        if !matches!(
+            command,
+            Command::Rollback {
+                has_checkout: false
+            } | Command::UnconfirmedDown
+        ) {
+            project = load_checkout(directory)?;
+        }
+        let requested = match command {
+            Command::HandOver { to_cluster: true } => Some(Location::Cluster),
+            Command::HandOver { .. } => Some(Location::Host),
+            _ => None,
+        };
+        let link = self
+            .editor
+            .as_ref()
+            .filter(|_| !matches!(command, Command::Plan | Command::UpCopy));
+        let context =
+            &select::open(link.unwrap_or(&self.admin), options, &project, requested).await?;
+        let submit = async |change| context.submit(change).await.map(drop);
+        let deploy = |up| submit(Change::Apply(up, request::Command::Up));
+        let waiting = Up {
+            wait: true,
+            ..Up::default()
+        };
+        match command.clone() {
+            Command::Up {
+                service,
+                remove_orphans,
+                scale,
+            } => {
+                deploy(Up {
+                    services: Vec::from_iter(service),
+                    remove_orphans,
+                    scale: BTreeMap::from_iter(scale),
+                    ..waiting
+                })
+                .await
+            }
+            // The clock advances only once the command waits for the health check.
+            Command::KilledUp { service, version } => {
+                let is_deployed = async {
+                    while self
+                        .replicas()
+                        .await?
+                        .iter()
+                        .all(|replica| replica.version() != version)
+                    {
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                    }
+                    Err(Error::unavailable("killed"))
+                };
+                // A fake cluster reports the failure at once.
+                tokio::select! {
+                    biased;
+                    killed = is_deployed => killed,
+                    result = deploy(Up { services: vec![service], ..waiting }) => result,
+                }
+            }
+            Command::HandOver { .. } => {
+                deploy(Up {
+                    remove_orphans: true,
+                    ..waiting
+                })
+                .await
+            }
+            Command::UpCopy => deploy(waiting).await,
+            Command::Rollback { .. } => commands::replay(context, Replay::Rollback(None), waiting)
+                .await
+                .map(drop),
+            Command::Plan => match context
+                .submit(Change::Query(request::Query::Plan(Up::default())))
+                .await?
+            {
+                Reply::Planned { outline, .. } => {
+                    orc_terminal::out::warnings(&outline.warnings);
+                    Ok(())
+                }
+                _ => Err(unexpected_reply()),
+            },
+            Command::Down => {
+                submit(Change::Down(Down {
+                    remove_orphans: true,
+                    ..Down::default()
+                }))
+                .await
+            }
+            // The command itself would prompt on the terminal of the test.
+            Command::UnconfirmedDown => Error::all(
+                environment::protecting(context)
+                    .await?
+                    .map(|name| Error::denied(format!("protected environment {name}"))),
+            ),
+            Command::Push | Command::Prune | Command::LoseNode => {
+                unreachable!("it needs no checkout")
+            }
+            Command::Run { .. } => unreachable!("only in a lab"),
+        }
+    }
+
+    async fn prune(&self) -> Result<()> {
+        let (mut references, host) = (References::default(), &self.process.disk.host);
+        references.add_history(&self.copies.read(Document::Record, "shop").await?);
+        for service in self
+            .admin
+            .membership
+            .services()
+            .await?
+            .list_services()
+            .await?
+        {
+            references.volumes.extend(
+                service
+                    .spec
+                    .mounts()
+                    .filter_map(local_volume)
+                    .map(str::to_owned),
+            );
+        }
+        if let Some(cluster) = self.process.cluster() {
+            references.volumes.extend(
+                orc_volumes::in_use::read(&*cluster.objects, "n1")
+                    .await?
+                    .volumes,
+            );
+        }
+        for volume in host.list_volumes().await? {
+            if !references.volumes.contains(&volume.name) {
+                host.remove_volume(&volume.name, false).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A commit is named by its only file.
+    async fn push(&self, options: RunOptions, directory: &Path, file: &str) -> Result<()> {
+        let mut run = Run {
+            commit: Some(file.into()),
+            attempts: 1,
+            ..Run::default()
+        };
+        run.request.action = sources::Action::Push;
+        let settings = sources::Settings {
+            repository: "git://example.com/shop.git".into(),
+            env_name: orc_edits::environment(file).map(str::to_owned),
+            grants: orc_edits::grants(&std::fs::read_to_string(directory.join("compose.yaml"))?)
+                .collect(),
+            timeout_seconds: 3600,
+            ..Default::default()
+        };
+        let deployed = self.deployed.borrow().clone();
+        let job = Job {
+            step: sources::Step::Run(run.clone()),
+            source: sources::Source {
+                project: "shop".into(),
+                settings,
+                deployed,
+                ..Default::default()
+            },
+            secrets: Default::default(),
+            directory: Path::new(&self.root()).join("source"),
+        };
+        std::fs::create_dir(&job.directory)?;
+        let (checkout, mut named) = (&Checkout::new(&job)?, Project::default());
+        named.name = "shop".into();
+        let mut context = select::open(&self.admin, options, &named, None)
+            .await?
+            .keeping_lock();
+        context.origin = Origin::Source;
+        let switch = async |commit: &str| {
+            checkout.clear()?;
+            Ok(std::fs::write(checkout.tree.join("compose.yaml"), commit)?)
+        };
+        let report = Release {
+            context: &context,
+            checkout,
+            switch,
+        }
+        .run(&run)
+        .await?;
+        std::fs::remove_dir_all(&job.directory)?;
+        *self.deployed.borrow_mut() = Some(
+            report
+                .deployed
+                .ok_or_else(|| Error::conflict(report.message))?,
+        );
+        Ok(())
+    }
+
+    pub(crate) async fn create_backup(&self) -> Result<String> {
+        let backups = self.admin.backups().await?;
+        let policy = backups.policy(&Scope::project_subject("shop")).await?;
+        match session::create(&*backups, policy.expect("a release stores the policy")).await? {
+            (id, false) => Ok(id),
+            (_, true) => Err(Error::internal("the backup is partial")),
+        }
+    }
+
+    pub(crate) async fn restore_backup(&self, directory: &Path, id: &str) -> Result<()> {
+        let (link, own, (path, key)) = (&self.admin, load_checkout(directory)?, self.repository());
+        let repository = settings::repository(
+            path.parse()?,
+            settings::read_password(key.as_ref())?,
+            &BTreeMap::new(),
+        )?;
+        let backups = link.backups().await?;
+        let all = backups.list(repository.clone()).await?;
+        let backup = series::find(&all, id)?;
+        let owner = series::owner(link, &backup.subject).await?;
+        let journal = RestoreJournal::new(
+            owner,
+            (&repository.location, &all),
+            backup,
+            &[],
+            false,
+            link.now(),
+        )?;
+        let origin = backup::Origin::Backup {
+            repository,
+            id: id.into(),
+            needs_bytes: None,
+        };
+        let mut opened = Session::open(backups, origin, None).await?;
+        if let Scope::Project(definition) = &mut opened.manifest.scope {
+            settings::keep_current(definition, &own)?;
+        }
+        let restore = Restore {
+            directory: directory.into(),
+            files: own.files.clone(),
+            location: None,
+            force: true,
+            clone_id: None,
+            withheld: None,
+            journal: Some(journal),
+            keeps_replaced: false,
+            start: true,
+            verifies_within: None,
+            options: run_options(false),
+            checkout: Some(own.into()),
+            own: None,
+        };
+        restore.run(link, &opened).await
+    }
+}
