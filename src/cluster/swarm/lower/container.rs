@@ -373,6 +373,14 @@ pub(super) fn resources(
     })
 }
 
+/// In the form that the API server stores, so that a workload does not look edited.
+pub(super) fn quantity(text: String) -> Quantity {
+    Quantity(
+        text.parse::<orc_kube::Quantity>()
+            .map_or(text, |parsed| parsed.to_string()),
+    )
+}
+
 fn resource_list(resources: &Resources) -> BTreeMap<String, Quantity> {
     let cpu = resources.nano_cpus.and_then(non_default).map(cpu_quantity);
     let memory = resources
@@ -380,7 +388,7 @@ fn resource_list(resources: &Resources) -> BTreeMap<String, Quantity> {
         .and_then(non_default)
         .map(|bytes| bytes.to_string());
     let all = [("cpu", cpu), ("memory", memory)].into_iter();
-    all.filter_map(|(name, amount)| Some((name.to_owned(), Quantity(amount?))))
+    all.filter_map(|(name, amount)| Some((name.to_owned(), quantity(amount?))))
         .collect()
 }
 

@@ -10,7 +10,6 @@ use k8s_openapi::api::core::v1::{
     CSIVolumeSource, ConfigMapVolumeSource, EmptyDirVolumeSource, HostPathVolumeSource, KeyToPath,
     PersistentVolumeClaimVolumeSource, SecretVolumeSource, Volume, VolumeMount,
 };
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use orc_base::Result;
 use orc_host::container::{Mount, Submounts};
 use orc_host::swarm::claims::{claim_name, storage_request};
@@ -238,7 +237,7 @@ pub(super) fn memory_volume(bytes: Option<u64>) -> Volume {
             medium: Some("Memory".into()),
             size_limit: bytes
                 .and_then(non_default)
-                .map(|bytes| Quantity(bytes.to_string())),
+                .map(|bytes| super::container::quantity(bytes.to_string())),
         }),
         ..Default::default()
     }
