@@ -20,9 +20,8 @@ use orc_kube::Object;
 use orc_kube::annotation::or_warn;
 use orc_reconcile::pods;
 use orc_swarm::extras::Extras;
-use orc_swarm::id;
 use orc_swarm::keys::{MOVED_FROM, SLOT, UNHEALTHY};
-use orc_swarm::lift;
+use orc_swarm::{id, lift};
 use serde_json::Value;
 
 use crate::find::Named;
@@ -55,6 +54,8 @@ pub(crate) struct TaskOwner<'a> {
     pub(crate) is_current: bool,
     /// The slot to use if the pod has no annotation with one.
     pub(crate) default_slot: u64,
+    /// Whether the pod's node has stopped reporting, so that the pod's status is outdated.
+    pub(crate) is_node_down: bool,
 }
 
 /// The task for a pod, followed by its history: the run before the last restart, and the evicted task it
@@ -85,7 +86,7 @@ pub(crate) fn tasks(
 fn task(pod: &Object, owner: TaskOwner<'_>, nodes: &BTreeMap<String, String>) -> Task {
     let container_name = owner.group.container.as_deref();
     let (state, desired) = (
-        ObservedState::from_pod(pod, container_name),
+        ObservedState::from_pod(pod, container_name, owner.is_node_down),
         desired_state(pod, owner),
     );
     let node = match pod.text(&["spec", "nodeName"]) {
@@ -274,7 +275,7 @@ struct ObservedState<'p> {
 }
 
 impl<'p> ObservedState<'p> {
-    fn from_pod(pod: &'p Object, name: Option<&str>) -> Self {
+    fn from_pod(pod: &'p Object, name: Option<&str>, is_node_down: bool) -> Self {
         let status = container_status(pod, name);
         let (running, waiting, terminated) = (
             &status["state"]["running"],
@@ -306,9 +307,11 @@ impl<'p> ObservedState<'p> {
             return observed(TaskState::Pending, None, scheduling_error(pod));
         }
         let mut conditions = pod.list(&["status", "conditions"]).iter();
-        if conditions.any(|condition| {
-            condition["status"] == "False" && condition["reason"] == "NodeNotReady"
-        }) {
+        if is_node_down
+            || conditions.any(|condition| {
+                condition["status"] == "False" && condition["reason"] == "NodeNotReady"
+            })
+        {
             let node = pod.text(&["spec", "nodeName"]);
             return observed(
                 TaskState::Pending,
@@ -337,7 +340,11 @@ impl<'p> ObservedState<'p> {
         } else if status.is_null() {
             observed(TaskState::Assigned, None, String::new())
         } else {
-            observed(TaskState::Preparing, None, String::new())
+            observed(
+                TaskState::Preparing,
+                None,
+                waiting["message"].as_str().unwrap_or_default().to_owned(),
+            )
         }
     }
 }

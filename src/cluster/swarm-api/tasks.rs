@@ -1,7 +1,7 @@
 //! Maps each pod to its services through its owner references, and determines whether it runs the current
 //! template.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet};
 use orc_base::Result;
@@ -20,6 +20,8 @@ pub(crate) struct Pods {
     pub(crate) groups: Vec<ServiceGroup>,
     /// Node IDs by node name.
     pub(crate) nodes: BTreeMap<String, String>,
+    /// The names of the nodes that have stopped reporting.
+    down: BTreeSet<String>,
     /// Sorted oldest first.
     pods: Vec<OwnedPod>,
 }
@@ -67,6 +69,16 @@ impl Pods {
         let mut pods = read::list_in(objects, &POD, namespace).await?;
         pods.sort_by_key(|pod| (pod.creation_time(), pod.name().to_owned()));
         let nodes = read::list(objects, &NODE).await?;
+        let is_down = |node: &&Object| {
+            node.list(&["status", "conditions"])
+                .iter()
+                .any(|condition| condition["type"] == "Ready" && condition["status"] == "Unknown")
+        };
+        let down = nodes
+            .iter()
+            .filter(is_down)
+            .map(|node| node.name().to_owned())
+            .collect();
         let nodes = nodes
             .iter()
             .map(|node| (node.name().to_owned(), id::from_uid(node.name())));
@@ -82,6 +94,7 @@ impl Pods {
         Ok(Self {
             pods: pods.collect(),
             nodes: nodes.collect(),
+            down,
             groups,
         })
     }
@@ -103,6 +116,7 @@ impl Pods {
                     group: &self.groups[*group],
                     is_current: *is_current,
                     default_slot: *slot,
+                    is_node_down: self.down.contains(pod.text(&["spec", "nodeName"])),
                 };
                 if !is_partially_scheduled(owner.group) {
                     all.extend(tasks(pod, owner, &self.nodes));

@@ -13,6 +13,9 @@ use crate::projected::Projected;
 /// The waiting reason of a failure that Kubernetes has no name for.
 pub(crate) const CREATING: &str = "ContainerCreating";
 
+/// The waiting reason of a pod whose spec this node cannot run, however often it tries.
+pub(crate) const INVALID_CONFIG: &str = "CreateContainerConfigError";
+
 /// A failed operation, with the reason to report in the pod status.
 #[derive(Debug, Clone)]
 pub(crate) struct Failure {

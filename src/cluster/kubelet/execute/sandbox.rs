@@ -4,7 +4,7 @@ use orc_base::{Kind, Result};
 use orc_host::container::sandbox::Sandbox;
 
 use crate::execute::context::OperationContext;
-use crate::execute::outcome::Failure;
+use crate::execute::outcome::{Failure, INVALID_CONFIG};
 use crate::translate::sandbox;
 
 /// Creates the pod's sandbox, or reuses the one left by an interrupted start.
@@ -33,5 +33,12 @@ pub(crate) async fn sandbox(ctx: &OperationContext) -> Option<Result<Sandbox, Fa
         let message = format!("Failed to create pod sandbox: {error}");
         shared.record_event(&desired.pod, true, "FailedCreatePodSandBox", message);
     }
-    Some(created.map_err(Failure::with_reason("FailedCreatePodSandBox")))
+    Some(created.map_err(|error| {
+        let reason = if error.kind() == Kind::Invalid {
+            INVALID_CONFIG
+        } else {
+            "FailedCreatePodSandBox"
+        };
+        Failure { reason, error }
+    }))
 }

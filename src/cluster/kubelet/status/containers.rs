@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::attempt::{Attempt, AttemptState, Health, container_id};
 use crate::desired::{DesiredPod, PodContainer, Role};
+use crate::execute::outcome::INVALID_CONFIG;
 use crate::lifecycle::outcome::{self, PodOutcome};
 use crate::lifecycle::{resize, restart_all};
 use crate::pod_state::{Backoff, OperationKey, PodState};
@@ -279,6 +280,9 @@ fn initial_state<'k>(
     let reason = match failed_pull {
         Some(pull) if pull.reason == "ErrImagePull" && pull.failures > 1 => "ImagePullBackOff",
         Some(pull) => &pull.reason,
+        None if pod_backoff.is_some_and(|backoff| backoff.reason == INVALID_CONFIG) => {
+            INVALID_CONFIG
+        }
         None if is_initializing && container.role != Role::Ephemeral => "PodInitializing",
         None => "ContainerCreating",
     };

@@ -16,17 +16,15 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Result};
+use orc_base::{Context, Error, Result};
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, UnmountFlags, mount_bind, move_mount};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 
-use crate::isolation::namespaces;
-use crate::isolation::sysctl;
+use crate::isolation::{namespaces, sysctl};
 use crate::rootfs::mount::{NODEV, NOEXEC, NOSUID, create_filesystem};
-use crate::spec::validate;
-use crate::spec::{Namespace, Namespaces};
+use crate::spec::{Namespace, Namespaces, validate};
 use crate::sys::linux;
 use crate::sys::thread::run_on_thread;
 
@@ -119,7 +117,13 @@ impl Sandbox {
                 .context(|| "join the network namespace")?;
         }
         for (path, value) in sysctls {
-            std::fs::write(path, value).context(|| format!("set {} to {value}", path.display()))?;
+            let refused = |error| {
+                Error::invalid(format!(
+                    "set the sysctl {} to {value}: {error}",
+                    path.display()
+                ))
+            };
+            std::fs::write(path, value).map_err(refused)?;
         }
         self.pin_namespaces(spec.shm_bytes)
     }
