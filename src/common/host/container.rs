@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod block_io;
+pub mod capabilities;
 pub mod device_request;
 pub mod isolation;
 pub mod origin;
@@ -587,6 +588,9 @@ pub struct Details {
     /// Set once it has been restarted automatically.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts: Option<Restarts>,
+    /// Whether it was told to stop, so that its exit says nothing about it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopped: bool,
 }
 
 impl Container {

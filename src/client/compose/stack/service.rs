@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use orc_base::{Error, Result};
 use orc_host::container::isolation::UserNamespace;
 use orc_host::container::{
-    ContainerSpec, Mount, NamespaceMode, NetworkMode, Resources, RestartPolicy,
+    ContainerSpec, Mount, NamespaceMode, NetworkMode, Resources, RestartPolicy, capabilities,
 };
 use orc_host::exec::ExecSpec;
 use orc_host::ingress::settings::{ROUTE, secret_names};
@@ -19,15 +19,13 @@ use orc_host::swarm::{
 use orc_host::volume::is_data_path;
 
 use crate::lower::{self, secrets};
-use crate::model::Project;
 use crate::model::service::{DeployLimits, Hook, Service};
+use crate::model::{Project, Severity, Subject};
 use crate::plan::rolling;
-use crate::record::data;
+use crate::record::{data, paths};
 use crate::stack::contents::LocalFile;
 use crate::stack::model::{Semantics, Stack};
-use crate::stack::ports;
-use crate::stack::resolution;
-use crate::stack::sidecars;
+use crate::stack::{ports, resolution, sidecars};
 use crate::state::labels;
 
 /// The cluster names of a stack's secrets, configs and uploaded files.
@@ -55,6 +53,9 @@ pub(super) fn lower_service(
             *count = service.replicas();
         }
         return Ok(spec);
+    }
+    if stack.semantics == Semantics::Compose {
+        check_like_a_host(project, service)?;
     }
     let image_name = service.image_name(&project.name);
     let mut ports = ports::published(service, &mut |key, text| {
@@ -523,4 +524,24 @@ fn reservation(service: &Service) -> Resources {
             .filter(|bytes| *bytes > 0),
         ..Resources::default()
     }
+}
+
+/// A host refuses these before it stops a container. A node would find them only after the old task has ended.
+fn check_like_a_host(project: &Project, service: &Service) -> Result<()> {
+    for name in service
+        .cap_add
+        .iter()
+        .chain(&service.cap_drop)
+        .filter(|name| !name.eq_ignore_ascii_case("ALL"))
+    {
+        capabilities::number(name)
+            .map_err(|error| error.within(format!("services.{}", service.name)))?;
+    }
+    let missing = project.findings.iter().filter(|finding| {
+        finding.subject == Subject::Service(service.name.clone())
+            && (finding.severity == Severity::Missing || finding.severity == Severity::MissingAtStart && !project.as_docker)
+            // An absolute path is one of the node.
+            && paths::binds(project, service).any(|(path, _)| finding.text.contains(&*path.to_string_lossy()))
+    });
+    Error::all(missing.map(|finding| Error::invalid(&finding.text)))
 }

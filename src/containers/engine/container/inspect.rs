@@ -48,6 +48,7 @@ pub(crate) fn inspect(core: &Core, handle: &ContainerHandle) -> Container {
         details: Details {
             user_ids: handle.user_ids(),
             next_run: handle.next_run(),
+            is_stopped: state.lifecycle.manually_stopped && has_run,
             restarts: restarted_after.map(|exit| exit.to_restarts(state.lifecycle.restarts)),
             ..details(core, &record, is_running, has_run)
         },
@@ -93,6 +94,7 @@ fn details(core: &Core, record: &ContainerRecord, is_running: bool, has_run: boo
         is_scheduled: schedule::is_scheduled(record),
         next_run: None,
         restarts: None,
+        is_stopped: false,
     }
 }
 

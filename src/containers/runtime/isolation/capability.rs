@@ -5,52 +5,8 @@
 use std::fmt;
 
 use orc_base::{Error, Result};
+use orc_host::container::capabilities::{self, NAMES};
 use serde::{Deserialize, Serialize};
-
-/// Capability names, indexed by number (capabilities(7)).
-const NAMES: [&str; 41] = [
-    "CHOWN",
-    "DAC_OVERRIDE",
-    "DAC_READ_SEARCH",
-    "FOWNER",
-    "FSETID",
-    "KILL",
-    "SETGID",
-    "SETUID",
-    "SETPCAP",
-    "LINUX_IMMUTABLE",
-    "NET_BIND_SERVICE",
-    "NET_BROADCAST",
-    "NET_ADMIN",
-    "NET_RAW",
-    "IPC_LOCK",
-    "IPC_OWNER",
-    "SYS_MODULE",
-    "SYS_RAWIO",
-    "SYS_CHROOT",
-    "SYS_PTRACE",
-    "SYS_PACCT",
-    "SYS_ADMIN",
-    "SYS_BOOT",
-    "SYS_NICE",
-    "SYS_RESOURCE",
-    "SYS_TIME",
-    "SYS_TTY_CONFIG",
-    "MKNOD",
-    "LEASE",
-    "AUDIT_WRITE",
-    "AUDIT_CONTROL",
-    "SETFCAP",
-    "MAC_OVERRIDE",
-    "MAC_ADMIN",
-    "SYSLOG",
-    "WAKE_ALARM",
-    "BLOCK_SUSPEND",
-    "AUDIT_READ",
-    "PERFMON",
-    "BPF",
-    "CHECKPOINT_RESTORE",
-];
 
 /// A capability, stored as its kernel number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -76,18 +32,7 @@ pub const BPF: Capability = Capability(39);
 impl Capability {
     /// Parses `NET_ADMIN`, `CAP_NET_ADMIN` or `net_admin`.
     pub fn parse(name: &str) -> Result<Self> {
-        let upper = name.to_ascii_uppercase();
-        let bare = upper.strip_prefix("CAP_").unwrap_or(&upper);
-        NAMES
-            .iter()
-            .position(|known| *known == bare)
-            .map(|number| Self(number as u8))
-            .ok_or_else(|| {
-                Error::invalid(format!(
-                    "unknown capability `{}`: use a name from capabilities(7) such as NET_ADMIN, or ALL",
-                    name.escape_default()
-                ))
-            })
+        capabilities::number(name).map(Self)
     }
 
     pub fn number(self) -> u8 {
