@@ -13,14 +13,13 @@ use orc_host::swarm::{Membership, ServiceSpec, Services, TaskState};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
-use crate::converge::Phase;
 use crate::converge::crashes::CrashTimer;
 use crate::converge::diagnosis::Diagnosis;
-use crate::converge::rollout;
 use crate::converge::swarm::RolloutStatus;
+use crate::converge::{Phase, rollout};
 use crate::plan::WaitCondition;
 use crate::plan::cluster_action::{ClusterAction, ServiceWait};
-use crate::state::deployed::Deployed;
+use crate::state::deployed::{Deployed, is_unreachable};
 use crate::state::task_containers;
 use crate::state::watcher::Watcher;
 
@@ -31,6 +30,8 @@ const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(1);
 const MIN_READY_TIME: Duration = Duration::from_secs(1);
 /// How long a wait tolerates an unavailable API, as during a leader election.
 const MAX_OUTAGE: Duration = Duration::from_secs(30);
+/// How long a task on a node that is down may take to be replaced. One that is tied to its node never is.
+const FAILOVER_TIME: Duration = Duration::from_secs(10);
 /// How long stopping may take beyond the service's stop timeout.
 const STOP_MARGIN: Duration = Duration::from_secs(120);
 /// Controllers also write to a service, so an update can hit a version conflict.
@@ -230,7 +231,7 @@ impl Cluster {
             let Some(task) = active.first() else {
                 return Ok(());
             };
-            if active.iter().all(|task| rollout::is_unreachable(task)) {
+            if active.iter().all(|task| is_unreachable(task)) {
                 return Err(Error::unavailable(format!(
                     "a task may still be running: {}",
                     task.error
@@ -262,6 +263,16 @@ impl Cluster {
             let service = snapshot
                 .service(&wait.name)
                 .ok_or_else(|| Error::not_found("the service was removed"))?;
+            if wait.is_untouched
+                && start.elapsed() >= FAILOVER_TIME
+                && let Some(task) = rollout::stranded(&snapshot, service)
+            {
+                report(Phase::Warning(format!(
+                    "service {} is not waited for: {}",
+                    wait.name, task.error
+                )));
+                return Ok(());
+            }
             let (mut state, suspect) = rollout::evaluate(&snapshot, service, wait);
             if let (RolloutStatus::Waiting(_), Some(task), Some(timer)) =
                 (&state, suspect, &mut crashes)

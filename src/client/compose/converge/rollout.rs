@@ -6,12 +6,9 @@ use orc_host::swarm::{Service, ServiceMode, Task, TaskState, UpdateState};
 use crate::converge::swarm::{self, RolloutStatus};
 use crate::plan::WaitCondition;
 use crate::plan::cluster_action::ServiceWait;
-use crate::state::deployed::{Deployed, has_canary, is_idle, start_error, update_state};
-
-/// Whether the task's node does not respond.
-pub(crate) fn is_unreachable(task: &Task) -> bool {
-    task.state == TaskState::Pending && !task.node.is_empty() && !task.error.is_empty()
-}
+use crate::state::deployed::{
+    Deployed, has_canary, is_idle, is_unhealthy, is_unreachable, start_error, update_state,
+};
 
 /// Returns the rollout state, and the replica that best explains it.
 pub(crate) fn evaluate<'d>(
@@ -120,6 +117,16 @@ pub(crate) fn evaluate<'d>(
     (state, suspect)
 }
 
+/// A replica on a node that is down, if the service lacks only such replicas.
+pub(crate) fn stranded<'d>(deployed: &'d Deployed, service: &'d Service) -> Option<&'d Task> {
+    let mut missing = deployed.replicas(service);
+    missing.retain(|task| !has_reached(task, Some(WaitCondition::Ready)));
+    missing
+        .first()
+        .copied()
+        .filter(|_| missing.iter().all(|task| is_unreachable(task)))
+}
+
 fn has_reached(task: &Task, condition: Option<WaitCondition>) -> bool {
     match condition {
         None => {
@@ -158,10 +165,6 @@ fn has_failed(deployed: &Deployed, service: &Service, task: &Task, wait: &Servic
         }
         state => state > TaskState::Running,
     }
-}
-
-fn is_unhealthy(task: &Task) -> bool {
-    task.error.starts_with("unhealthy")
 }
 
 fn has_crashed(deployed: &Deployed, task: &Task) -> bool {

@@ -55,6 +55,8 @@ pub struct ServiceWait {
     pub required: bool,
     /// Whether an update is awaited, so that a rollback is a failure.
     pub updated: bool,
+    /// Whether the plan leaves the service as it is, so that it need not wait for a node that is down.
+    pub is_untouched: bool,
     /// Whether the Compose file sets a restart policy, so that a crash is not yet a failure.
     pub restarts: bool,
     pub timeout: Option<Duration>,

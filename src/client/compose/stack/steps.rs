@@ -282,6 +282,7 @@ impl<'a> ClusterPlanner<'a> {
                 Some((_, is_rollback)) => !is_rollback,
                 None => existing.and_then(update_state) == Some(UpdateState::Updating),
             },
+            is_untouched: change.is_none() && !self.swarm_semantics,
             restarts: policy != Some(RestartPolicy::No),
             timeout: self.timeout,
             swarm_semantics: self.swarm_semantics,

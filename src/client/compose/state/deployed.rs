@@ -150,3 +150,12 @@ pub(crate) fn has_canary(service: &Service) -> bool {
 pub(crate) fn start_error(task: &Task) -> Option<&str> {
     task.error.strip_prefix("starting container failed: ")
 }
+
+/// Whether the task's node does not respond.
+pub(crate) fn is_unreachable(task: &Task) -> bool {
+    task.state == TaskState::Pending && !task.node.is_empty() && !task.error.is_empty()
+}
+
+pub(crate) fn is_unhealthy(task: &Task) -> bool {
+    task.error.starts_with("unhealthy")
+}
