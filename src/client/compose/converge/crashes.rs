@@ -26,7 +26,7 @@ impl CrashTimer {
         }
     }
 
-    /// Returns the reason to give up, if the container is down and has run again since it first was.
+    /// Returns the reason to give up, if the container is down and has run twice since it first was.
     pub(crate) fn check(&mut self, container: &Container) -> Option<String> {
         let is_down = matches!(container.state, State::Restarting { .. });
         // A task's engine does not count the restarts of its node agent.
@@ -40,7 +40,7 @@ impl CrashTimer {
 
     fn has_expired(&mut self, restarts: u32, now: Instant) -> bool {
         let (since, earlier) = *self.first.get_or_insert((now, restarts));
-        self.is_enabled && restarts > earlier && now - since >= CRASH_TIMEOUT
+        self.is_enabled && restarts > earlier + 1 && now - since >= CRASH_TIMEOUT
     }
 }
 
@@ -53,13 +53,15 @@ mod tests {
         use WaitCondition::{Completed, Healthy, Ready};
         let hour = Some(Duration::from_secs(3600));
         for (condition, timeout, seconds, restarts, expected) in [
-            (Ready, None, 60, 8, true),
-            (Healthy, None, 60, 8, true),
+            (Ready, None, 60, 9, true),
+            (Healthy, None, 60, 9, true),
+            // Its second run was long.
+            (Ready, None, 65, 8, false),
             (Ready, None, 59, 20, false),
             // It is still in the backoff of a crash from before the wait.
             (Ready, None, 300, 7, false),
-            (Ready, hour, 60, 8, false),
-            (Completed, None, 60, 8, false),
+            (Ready, hour, 60, 9, false),
+            (Completed, None, 60, 9, false),
         ] {
             let mut timer = CrashTimer::new(condition, timeout);
             let start = Instant::now();
