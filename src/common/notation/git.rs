@@ -65,6 +65,58 @@ impl FromStr for Repository {
     }
 }
 
+impl Repository {
+    /// The URL up to its path.
+    pub fn origin(&self) -> &str {
+        let end = match self.url.split_once("://") {
+            Some((scheme, rest)) => rest
+                .find('/')
+                .map(|index| scheme.len() + "://".len() + index),
+            None => self.url.find(':'),
+        };
+        end.map_or(&self.url, |end| &self.url[..=end])
+    }
+
+    /// In lower case, and without a port.
+    pub fn host(&self) -> String {
+        let origin = self
+            .origin()
+            .split_once("://")
+            .map_or(self.origin(), |(_, rest)| rest);
+        // What follows one of these is no part of the authority for an HTTP client.
+        let authority = origin.split(['/', '?', '\\']).next().unwrap_or_default();
+        let address = authority.rsplit('@').next().unwrap_or_default();
+        let end = address
+            .find(']')
+            .map(|index| index + 1)
+            .or(address.find(':'));
+        address[..end.unwrap_or(address.len())].to_ascii_lowercase()
+    }
+
+    /// The repository that `.gitmodules` names by `url`, which may be relative to this one.
+    pub fn resolve(&self, url: &str) -> Result<Self> {
+        if !url.starts_with("./") && !url.starts_with("../") {
+            return url.parse();
+        }
+        let path = self.url[self.origin().len()..].trim_end_matches('/');
+        let mut segments = Vec::from_iter(path.split('/'));
+        for segment in url
+            .split('/')
+            .filter(|segment| !["", "."].contains(segment))
+        {
+            if segment != ".." {
+                segments.push(segment);
+            } else if segments.pop().is_none() {
+                return Err(Error::invalid(format!(
+                    "`{}` leads out of its server",
+                    redact(url)
+                )));
+            }
+        }
+        format!("{}{}", self.origin(), segments.join("/")).parse()
+    }
+}
+
 /// Whether a build context is a URL of any kind rather than a local directory.
 pub fn is_remote_context(text: &str) -> bool {
     text.contains("://") || text.starts_with(GITHUB_PREFIX) || text.starts_with("git@")
@@ -139,6 +191,54 @@ fn is_safe_ref(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn resolves_the_urls_of_submodules() {
+        for (parent, url, expected) in [
+            (
+                "https://a.example/org/shop.git#main",
+                "../theme",
+                Some(("https://a.example/org/theme", "a.example")),
+            ),
+            (
+                "https://me:pw@A.example:8443/shop/",
+                "./theme",
+                Some(("https://me:pw@A.example:8443/shop/theme", "a.example")),
+            ),
+            (
+                "git@a.example:org/shop.git",
+                "../../other/theme.git",
+                Some(("git@a.example:other/theme.git", "a.example")),
+            ),
+            (
+                "git://[::1]:9418/shop",
+                "../theme",
+                Some(("git://[::1]:9418/theme", "[::1]")),
+            ),
+            (
+                "git://a.example/shop",
+                "git@b.example:theme",
+                Some(("git@b.example:theme", "b.example")),
+            ),
+            (
+                "git://a.example/shop",
+                "https://b.example?@a.example/x",
+                Some(("https://b.example?@a.example/x", "b.example")),
+            ),
+            ("https://a.example/shop", "../../b.example/theme", None),
+            ("https://a.example/shop", "/srv/theme", None),
+            ("https://a.example/shop", "file:///srv/theme", None),
+            ("https://a.example/shop", "ext::sh -c id", None),
+        ] {
+            let found = parent.parse::<Repository>().unwrap().resolve(url).ok();
+            let found = found.map(|found| (found.url.clone(), found.host()));
+            assert_eq!(
+                found,
+                expected.map(|(url, host)| (url.into(), host.into())),
+                "{url}"
+            );
+        }
+    }
 
     #[test]
     fn recognizes_repositories() {
