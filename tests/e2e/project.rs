@@ -213,6 +213,9 @@ transcripts! {
     releases: host, cluster;
     rollback: host, cluster;
     failed_releases: host, cluster;
+    verdicts: host, cluster;
+    jobs: host, cluster;
+    obstacles: cluster;
     mounts: host, cluster;
     changes: host, cluster;
     adoption: host, cluster;

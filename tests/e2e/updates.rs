@@ -138,8 +138,9 @@ fn history_lists_revisions_and_rollback_restores_them() {
     lab.sh(&directory, "orc compose rollback 1").ok();
     assert_eq!(lab.sh(&directory, word).ok(), "one$\n");
     assert_ne!(lab.sh(&directory, image).ok(), new_image);
-    // Without a number, `rollback` returns to the previous revision. The Compose file is not modified.
-    lab.sh(&directory, "orc compose rollback").ok();
+    // Only a number undoes a rollback. The Compose file is not modified.
+    lab.sh(&directory, "orc compose rollback").expect_failure();
+    lab.sh(&directory, "orc compose rollback 3").ok();
     assert_eq!(lab.sh(&directory, word).ok(), "two$\n");
     assert_eq!(lab.sh(&directory, image).ok(), new_image);
     assert_eq!(lab.sh(&directory, "orc plan -q").code, 0);

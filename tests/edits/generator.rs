@@ -164,6 +164,7 @@ impl<'s, S: System> Sequence<'s, S> {
                 let only = (self.below(3) == 0).then(|| self.pick());
                 self.release(only);
             }
+            6..=9 if self.model.is_rollback_pruned() => self.release(None),
             6..=9 => {
                 let has_checkout = self.below(2) == 0;
                 self.check(&Command::Rollback { has_checkout });

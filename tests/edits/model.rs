@@ -86,6 +86,8 @@ pub(crate) struct Model {
     good: Vec<Services>,
     /// The latest release has failed or was refused, so a rollback returns to the last good one.
     pub(crate) has_failed: bool,
+    /// How many of the oldest good states may have lost their volumes to a prune.
+    pruned: usize,
     homes: BTreeMap<Data, u32>,
     rows: BTreeMap<Store, Vec<u32>>,
 }
@@ -115,10 +117,12 @@ impl Model {
                 return self.file.iter().all(is_allowed) && self.up(None, true, None);
             }
             Command::Rollback { .. } => {
-                let Some(target) = self.good.iter().rev().nth(usize::from(!self.has_failed)) else {
+                let kept = self.rollback_depth();
+                let Some(target) = self.good[..kept].last() else {
                     return false;
                 };
                 self.running = target.clone();
+                self.good.truncate(kept);
                 self.finish();
             }
             // A one-off container has no database server.
@@ -126,9 +130,21 @@ impl Model {
             Command::Run { service, row } => self.append(service, *row),
             Command::UnconfirmedDown | Command::UpCopy => return false,
             Command::Down => self.running.clear(),
-            Command::Plan | Command::Prune | Command::LoseNode => {}
+            Command::Prune => self.pruned = self.rollback_depth().saturating_sub(1),
+            Command::Plan | Command::LoseNode => {}
         }
         true
+    }
+
+    /// The number of good states up to the one that a rollback returns to.
+    fn rollback_depth(&self) -> usize {
+        self.good
+            .len()
+            .saturating_sub(usize::from(!self.has_failed))
+    }
+
+    pub(crate) fn is_rollback_pruned(&self) -> bool {
+        (1..=self.pruned).contains(&self.rollback_depth())
     }
 
     fn up(

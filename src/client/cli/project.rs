@@ -7,6 +7,7 @@ use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_commands::input;
 use orc_compose::converge;
+use orc_compose::job::request::Change;
 use orc_compose::load::files::MAX_FILE_BYTES;
 use orc_compose::load::remote::RemoteFetcher;
 use orc_compose::load::{self, LoadOptions, Loaded};
@@ -460,14 +461,10 @@ impl ProjectFlags {
         project
     }
 
-    /// Like [`Self::load_or_name`], for a command that needs only the record, so the files may be broken.
-    pub(crate) async fn load_or_record(&self, session: &Session) -> Result<Project> {
-        let error = match self.load_or_name(&[]) {
-            Err(error) => error,
-            loaded => return loaded,
-        };
-        let Ok((mut project, is_certain)) = load::outline(&self.base_load_options(&[])?) else {
-            return Err(error);
+    /// The project of files that may be broken, with only its name, and whether that is certain.
+    async fn outline(&self, session: &Session) -> Result<Option<(Project, bool)>> {
+        let Ok((mut project, mut is_certain)) = load::outline(&self.base_load_options(&[])?) else {
+            return Ok(None);
         };
         let files = std::mem::take(&mut project.files);
         if !is_certain {
@@ -476,14 +473,43 @@ impl ProjectFlags {
                 .await?
                 .record(&project.name, Location::Host)
                 .await?;
-            if stored
+            is_certain = stored
                 .revisions
                 .last()
-                .is_none_or(|latest| latest.files != files)
-            {
-                return Err(error.within("cannot tell the project's name without `-p`"));
-            }
+                .is_some_and(|latest| latest.files == files);
         }
+        Ok(Some((project, is_certain)))
+    }
+
+    /// Tells the daemon that `up` has failed on its files, so that `up || rollback` does not undo a good release.
+    pub(crate) async fn record_rejection(&self, session: &Session) -> Result<()> {
+        if !self.dry_run
+            && !self.as_docker()
+            && let Some((project, true)) = self.outline(session).await?
+        {
+            let options = RunOptions {
+                progress: Mode::Quiet,
+                ..self.run_options()
+            };
+            select::open(session, options, &project, None)
+                .await?
+                .submit(Change::Reject)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::load_or_name`], for a command that needs only the record, so the files may be broken.
+    pub(crate) async fn load_or_record(&self, session: &Session) -> Result<Project> {
+        let error = match self.load_or_name(&[]) {
+            Err(error) => error,
+            loaded => return loaded,
+        };
+        let project = match self.outline(session).await? {
+            Some((project, true)) => project,
+            Some(_) => return Err(error.within("cannot tell the project's name without `-p`")),
+            None => return Err(error),
+        };
         out::warning(&format!(
             "using only the record of project {}, because its files do not load: {error}",
             project.name

@@ -141,6 +141,10 @@ pub struct Up {
     /// As in `docker stack deploy`: services change without waiting for each other, orphans are not reported, networks and
     /// volumes stay as they are, and failed tasks are left to their restart policy.
     pub swarm_semantics: bool,
+    /// The command fails unless the services that it changes [work](crate::record::judge).
+    pub awaits_verdict: bool,
+    /// The services that ran under another engine, and so must keep running.
+    pub were_up: BTreeSet<String>,
 }
 
 impl Up {
@@ -217,6 +221,8 @@ impl Default for Up {
             remove: BTreeSet::new(),
             allow_empty_volumes: false,
             swarm_semantics: false,
+            awaits_verdict: false,
+            were_up: BTreeSet::new(),
         }
     }
 }

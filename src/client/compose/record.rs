@@ -3,7 +3,7 @@
 //! A command that changes a project holds its lock, and takes the record through these steps:
 //!
 //! ```text
-//! reconcile with what runs ─▶ begin (stored) ─▶ the plan is executed ─▶ succeed or fail (stored)
+//! reconcile with what runs ─▶ begin (stored) ─▶ the plan is executed ─▶ succeed or fail (stored) ─▶ judge
 //! ```
 //!
 //! What runs is the authority. A service is linked to its revision by a [fingerprint](Running), so the next
@@ -15,6 +15,7 @@ pub mod definition;
 mod document;
 mod history;
 pub mod journal;
+pub mod judge;
 mod location;
 pub mod paths;
 mod reconcile;

@@ -115,6 +115,10 @@ async fn perform(session: &dyn Connection, project: String, operation: Operation
     let mut named = Project::default();
     named.name = project;
     let work = select::open(session, options, &named, None).await?;
+    let waiting = Up {
+        wait: true,
+        ..Up::default()
+    };
     match operation {
         Operation::Revisions => {
             return revisions(work.record().await?, &named.name);
@@ -133,7 +137,12 @@ async fn perform(session: &dyn Connection, project: String, operation: Operation
             commands::replay(&work, Replay::Scale(service, replicas), Up::default()).await?;
         }
         Operation::Start if work.containers(&[]).await?.is_empty() => {
-            let last = work.record().await?.good().next().map(|last| last.number);
+            let record = work.record().await?;
+            let last = record
+                .good()
+                .next()
+                .or(record.revisions.last())
+                .map(|last| last.number);
             commands::replay(&work, Replay::Rollback(last), Up::default()).await?;
         }
         Operation::Start => {
@@ -146,15 +155,7 @@ async fn perform(session: &dyn Connection, project: String, operation: Operation
             commands::change_recorded_state(&work, Change::Restart(Default::default())).await?;
         }
         Operation::Redeploy => {
-            commands::replay(
-                &work,
-                Replay::Redeploy,
-                Up {
-                    wait: true,
-                    ..Up::default()
-                },
-            )
-            .await?;
+            commands::replay(&work, Replay::Redeploy, waiting).await?;
         }
         Operation::Sync => {
             let (sources, name) = (session.sources().await?, named.name.parse()?);
@@ -172,7 +173,7 @@ async fn perform(session: &dyn Connection, project: String, operation: Operation
         Operation::BackUp => return Ok(backups::create(&work).await?.into()),
         Operation::Verify => return Ok(Box::pin(backups::verify(&work)).await?.into()),
         Operation::Rollback { revision } => {
-            commands::replay(&work, Replay::Rollback(Some(revision)), Up::default()).await?;
+            commands::replay(&work, Replay::Rollback(Some(revision)), waiting).await?;
         }
     }
     Ok(Value::Null)

@@ -2,7 +2,7 @@
 
 use orc_base::Result;
 use orc_commands::exit::{Failure, INTERRUPTED, OK, Outcome, exit_code, or_interrupted};
-use orc_compose::job::notice::Report;
+use orc_compose::job::notice::{Notice, Report};
 use orc_compose::job::reply::{Deployment, Reply};
 use orc_compose::job::request::{Change, Command, Query, Replay};
 use orc_compose::one_off::RunOptions;
@@ -22,7 +22,7 @@ use crate::containers::one_off;
 use crate::context::ProjectContext;
 use crate::scoped::check::require_socket;
 use crate::source::control;
-use crate::submit::{Terminal, unexpected_reply};
+use crate::submit::{Terminal, screen, unexpected_reply};
 use crate::watch::backend::RebuildOptions;
 use crate::watch::cluster::ClusterBackend;
 use crate::watch::host::HostBackend;
@@ -193,10 +193,20 @@ pub async fn run(
 
 /// Deploys a stored revision again, through the project's source if that has its secrets. Returns its number.
 pub async fn replay(context: &ProjectContext<'_>, which: Replay, up: Up) -> Result<u64> {
-    let number = match context
+    let reply = context
         .submit(Change::Replay(which.clone(), up.clone()))
-        .await?
-    {
+        .await?;
+    finish_replay(context, which, &up, reply).await
+}
+
+/// The second half of [`replay`].
+pub async fn finish_replay(
+    context: &ProjectContext<'_>,
+    which: Replay,
+    up: &Up,
+    reply: Reply,
+) -> Result<u64> {
+    let number = match reply {
         Reply::Revision(Some(number)) => return Ok(number),
         Reply::AskSource(number) => number,
         _ => return Err(unexpected_reply()),
@@ -219,9 +229,11 @@ pub async fn replay(context: &ProjectContext<'_>, which: Replay, up: Up) -> Resu
         }
     };
     let sources = context.connection.sources().await?;
-    control::run(&*sources, &context.project.name.parse()?, request, output)
-        .await
-        .map(|_| number)
+    control::run(&*sources, &context.project.name.parse()?, request, output).await?;
+    if action == Action::Rollback {
+        screen::print(&context.project.name, &Notice::SourcePaused);
+    }
+    Ok(number)
 }
 
 /// `start`, `stop` or `restart` without the project's files: jobs, hooks and dependencies are those of the last good

@@ -127,10 +127,11 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
             .collect();
         step(
             context,
-            DockerStep::Release {
-                up: release.clone(),
+            DockerStep::Release(Up {
+                awaits_verdict: true,
                 were_up,
-            },
+                ..release.clone()
+            }),
         )
         .await?;
         Ok(OK)

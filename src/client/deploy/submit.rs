@@ -46,12 +46,13 @@ impl ProjectContext<'_> {
     }
 
     /// Like [`Self::submit`], but after Ctrl-C the daemon rolls back canaries and returns a project that was moving. A
-    /// second Ctrl-C does not wait for that.
+    /// second Ctrl-C does not wait for that. If only the connection is lost, the job goes on.
     pub async fn submit_interruptible(&self, change: Change) -> Result<Reply, Failure> {
         let (mut submission, mut reply) = (
             Submission::new(self, change, Screen::new(self)).await?,
             Reply::Done,
         );
+        submission.request.outlives_client = true;
         let outcome = or_interrupted(async {
             reply = submission.run().await?;
             Ok(OK)
@@ -145,6 +146,7 @@ impl<'a> Submission<'a> {
             inputs,
             after: None,
             is_interrupted: false,
+            outlives_client: false,
             keeps_lock: context.turn.is_some(),
         };
         Ok(Self {
@@ -210,7 +212,7 @@ async fn next(events: &mut Stream<Event>) -> Result<Event> {
         Some(Err(_)) | None => {
             failpoint("job", "lost");
             Err(Error::unavailable(
-                "lost the connection to the daemon, and the command may be incomplete: run it again",
+                "lost the connection to the daemon, and the command may be incomplete: see `orc compose history`, or run it again",
             ))
         }
     }

@@ -130,19 +130,20 @@ pub async fn lock(
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
     project: &str,
+    holder: &str,
 ) -> Result<Stream<bool>> {
-    let project = project.to_owned();
-    let mut guard = try_lock(&objects, &project).await?;
+    let (project, holder) = (project.to_owned(), holder.to_owned());
+    let mut guard = try_lock(&objects, &project, &holder).await?;
     if guard.is_none() {
         // The previous command's lock is released shortly after that command exits.
         tokio::time::sleep(RETRY_INTERVAL).await;
-        guard = try_lock(&objects, &project).await?;
+        guard = try_lock(&objects, &project, &holder).await?;
     }
     let busy = guard.is_none().then_some(Ok(false));
     let acquired = stream::once(async move {
         let guard = match guard {
             Some(guard) => guard,
-            None => wait_for_lock(&objects, &project).await?,
+            None => wait_for_lock(&objects, &project, &holder).await?,
         };
         Ok::<_, Error>(
             stream::iter([Ok(true)])
@@ -152,10 +153,37 @@ pub async fn lock(
     Ok(stream::iter(busy).chain(acquired.try_flatten()).boxed())
 }
 
-async fn try_lock(objects: &Arc<dyn Objects>, project: &str) -> Result<Option<LeaseGuard>> {
+/// Empty if a manager of release 0.4.0 has the lock.
+pub async fn lock_holder(objects: &dyn Objects, project: &str) -> Result<Option<String>> {
+    let lease = ignore_reasons(
+        &[Reason::NotFound],
+        objects.get(&target(&LEASE, project), "").await,
+    )?;
+    Ok(lease.map(|lease| lease.text(&["spec", "holderIdentity"]).to_owned()))
+}
+
+/// The holder finds that it is no longer named when it next renews the lock, and gives that up.
+pub async fn revoke_lock(objects: &dyn Objects, project: &str) -> Result<()> {
+    let patch = Patch::Merge(json!({ "spec": { "holderIdentity": null } }));
+    let revoked = objects
+        .patch(
+            &target(&LEASE, project),
+            &patch,
+            &WriteOptions::by(FIELD_MANAGER),
+        )
+        .await;
+    ignore_reasons(&[Reason::NotFound], revoked).map(drop)
+}
+
+async fn try_lock(
+    objects: &Arc<dyn Objects>,
+    project: &str,
+    holder: &str,
+) -> Result<Option<LeaseGuard>> {
     let lease = Object::from_typed(&Lease {
         metadata: metadata(project),
         spec: Some(LeaseSpec {
+            holder_identity: Some(holder.to_owned()),
             lease_duration_seconds: LEASE_DURATION.as_secs().try_into().ok(),
             ..LeaseSpec::default()
         }),
@@ -177,14 +205,18 @@ async fn try_lock(objects: &Arc<dyn Objects>, project: &str) -> Result<Option<Le
 }
 
 /// Expiry is measured on this node, so the clocks of the managers need not agree.
-async fn wait_for_lock(objects: &Arc<dyn Objects>, project: &str) -> Result<LeaseGuard> {
+async fn wait_for_lock(
+    objects: &Arc<dyn Objects>,
+    project: &str,
+    holder: &str,
+) -> Result<LeaseGuard> {
     let target = target(&LEASE, project);
     let (mut version, mut since) = (String::new(), Instant::now());
     loop {
         tokio::time::sleep(RETRY_INTERVAL).await;
         match ignore_reasons(&[Reason::NotFound], objects.get(&target, "").await)? {
             None => {
-                if let Some(guard) = try_lock(objects, project).await? {
+                if let Some(guard) = try_lock(objects, project, holder).await? {
                     return Ok(guard);
                 }
             }
@@ -214,7 +246,7 @@ struct LeaseGuard {
 }
 
 impl LeaseGuard {
-    /// Returns only if another manager has taken the lock.
+    /// Returns only if another manager has taken or revoked the lock.
     async fn renew(&self, clock: &dyn Clock) -> Error {
         loop {
             tokio::time::sleep(RENEW_INTERVAL).await;
@@ -225,10 +257,12 @@ impl LeaseGuard {
                 .objects
                 .patch(&self.target, &patch, &WriteOptions::by(FIELD_MANAGER))
                 .await;
-            if let Ok(None) = ignore_reasons(
+            if let Ok(lease) = ignore_reasons(
                 &[Reason::NotFound, Reason::Conflict, Reason::Invalid],
                 renewed,
-            ) {
+            ) && lease
+                .is_none_or(|written| written.object.text(&["spec", "holderIdentity"]).is_empty())
+            {
                 return Error::conflict("the project's lock has expired");
             }
         }

@@ -20,6 +20,8 @@ pub struct ServiceRoutes {
     pub is_idle: bool,
     /// Whether a port, a certificate or an authentication service may just need more time.
     pub is_pending: bool,
+    /// The `problems` about refused ports.
+    pub refusals: BTreeSet<String>,
     pub certificate_errors: BTreeSet<String>,
     pub certificate_warnings: BTreeSet<String>,
 }
@@ -35,6 +37,13 @@ impl ServiceRoutes {
             self.urls.push((url.clone(), certificate.cloned()));
         }
         self.problems.extend(problems(route));
+        self.refusals.extend(
+            route
+                .refused_ports
+                .iter()
+                .copied()
+                .map(refused_port_message),
+        );
         self.certificate_errors
             .extend(route.certificate_errors.clone());
         self.certificate_warnings

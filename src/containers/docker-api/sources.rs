@@ -17,6 +17,10 @@ use serde::{Deserialize, Serialize};
 pub const WEBHOOK: Route = route!(POST "/orc/v1/sources/{}/webhook" (Signed, Stream));
 /// The user of the revisions that a source deploys.
 pub const USER: &str = "orc-source";
+/// The only command whose pause [`Sources::resume`] ends.
+pub const STOP: &str = "stop";
+/// In the environment of a [`Job`]: the only host that may see the source's SSH key.
+pub const HOST_VARIABLE: &str = "SOURCE_HOST";
 /// In [`Job::directory`]. It has the same path for every commit, and exists only while a job runs.
 pub const CHECKOUT_DIR: &str = ".orc-checkout";
 /// In [`Job::directory`].
@@ -318,13 +322,19 @@ pub trait Sources: Send + Sync {
     /// The project stays as it is.
     async fn remove(&self, project: &Name) -> Result<()>;
 
-    /// A run that has begun to change the project goes on.
+    /// Also cancels its run.
     async fn pause(&self, project: &Name, command: &str) -> Result<()>;
+
+    /// Ends a pause by [`STOP`], and returns whether there was one.
+    async fn resume(&self, project: &Name) -> Result<bool>;
+
+    /// Ends the run in progress where it is. Its commit is not tried again.
+    async fn cancel(&self, project: &Name, command: &str) -> Result<()>;
 
     /// Has it follow its project to the host or cluster, and poll now.
     async fn poll(&self, project: &Name) -> Result<()>;
 
-    /// Queues a run, and returns its number. A sync resumes the source, and a rollback pauses it.
+    /// Queues a run, and returns its number. A sync resumes the source, and a rollback that succeeds pauses it.
     async fn request(&self, project: &Name, request: Request) -> Result<u64>;
 
     async fn log(&self, project: &Name, run: u64) -> Result<Log>;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use orc_base::Time;
+use orc_compose::record::judge::VERDICT_TIME;
 use orc_compose::record::{Location, Outcome, Record};
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,8 @@ const MAX_FIELD_CHARS: usize = 100;
 #[derive(Clone)]
 pub(crate) struct Ended {
     position: Position,
+    /// Until then, it waits for its first verdict.
+    due: Option<Time>,
     /// `None` if the other of host and cluster reports it.
     release: Option<Release>,
 }
@@ -60,6 +63,10 @@ pub(crate) fn ended(project: &str, record: &Record, location: Location) -> Vec<E
                 time: revision.time,
                 state,
             },
+            due: revision
+                .on_trial_since()
+                .filter(|_| revision.is_watched)
+                .map(|since| since.plus(VERDICT_TIME)),
             release: is_own.then(|| Release {
                 project: project.to_owned(),
                 revision: revision.number,
@@ -99,7 +106,14 @@ impl Releases {
                 .get(&name)
                 .map_or(0, |seen| first_after(seen, &all));
             let room = MAX_OUTBOX.saturating_sub(self.outbox.len());
-            for Ended { position, release } in all.into_iter().skip(start).take(room) {
+            let latest = all.last().map(|ended| ended.position.number);
+            let is_due = |ended: &Ended| {
+                Some(ended.position.number) != latest || ended.due.is_none_or(|due| due <= now)
+            };
+            for Ended {
+                position, release, ..
+            } in all.into_iter().skip(start).take(room).take_while(is_due)
+            {
                 self.seen.insert(name.clone(), position);
                 self.outbox.extend(
                     release

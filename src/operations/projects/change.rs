@@ -4,7 +4,7 @@ use orc_base::Result;
 use orc_compose::job::reply::Reply;
 use orc_compose::job::request::{Change, JournalStep, Query, Request};
 use orc_compose::plan::Goal;
-use orc_compose::record::{Location, Outcome};
+use orc_compose::record::Location;
 use orc_host::journal::Entry;
 
 use crate::context::ProjectContext;
@@ -12,13 +12,13 @@ use crate::data::{guard, inventory, journal};
 use crate::protection::environment;
 use crate::release::failed_update::or_undo;
 use crate::release::state::RecordedState;
-use crate::release::{revision, rollback, up};
+use crate::release::{rollback, up};
 use crate::scoped::check::require_socket;
 use crate::stack::{deployment, platforms, removal};
 use crate::target::{commands, lifecycle, select};
 use crate::turn::Turn;
 use crate::world::World;
-use crate::{files, from_docker, handover, one_off, push, record, restore};
+use crate::{files, from_docker, handover, one_off, push, queue, record, restore};
 
 pub(crate) async fn run(world: &World, turn: &Turn, request: &Request) -> Result<Reply> {
     let project = &world.load(&request.project)?;
@@ -121,13 +121,16 @@ async fn change(context: &ProjectContext<'_>, change: Change) -> Result<Reply> {
             state.save(context).await;
             return Ok(Reply::Record(state.record.into()));
         }
-        Change::Abort(number) => {
-            revision::amend(
-                context,
-                |latest| latest.number == number,
-                |latest| latest.outcome = Outcome::Failed,
-            )
-            .await;
+        Change::Reject => Box::pin(up::reject_files(context)).await?,
+        Change::Cancel => {
+            if queue::cancel(context.world, context.turn, context.options.dry_run).await? {
+                context.lock_unchecked().await?;
+                context.target.on_interrupt(context).await?;
+                RecordedState::open(context, context.observe().await?)
+                    .await?
+                    .save(context)
+                    .await;
+            }
         }
         Change::ClearHistory => {
             environment::confirm(context, "deletes its history").await?;

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use async_trait::async_trait;
 use orc_base::{Error, Result};
@@ -32,10 +32,10 @@ use orc_host::image::Image;
 use orc_host::swarm::Services;
 use orc_records::Sharing;
 
-use crate::lock;
 use crate::target::location;
 use crate::turn::Turn;
 use crate::world::World;
+use crate::{lock, queue};
 
 /// Where a project runs. Covers what jobs do differently on a host and on a cluster.
 #[async_trait(?Send)]
@@ -170,6 +170,26 @@ impl Report for ProjectContext<'_> {
 }
 
 impl<'a> ProjectContext<'a> {
+    /// For what the daemon does of its own accord.
+    pub(crate) fn internal(
+        world: &'a World,
+        project: &'a Project,
+        target: &'a dyn Target,
+        turn: &'a Turn,
+    ) -> Self {
+        static NOTHING: LazyLock<Local> = LazyLock::new(Local::default);
+        Self {
+            options: Options::default(),
+            project,
+            local: &NOTHING,
+            revision: None,
+            world,
+            target,
+            turn,
+            inherited_logins: InheritedLogins::new(),
+        }
+    }
+
     /// The same target with another version of the project.
     pub(crate) fn with_project<'p>(&'p self, project: &'p Project) -> ProjectContext<'p> {
         ProjectContext {
@@ -248,7 +268,12 @@ impl<'a> ProjectContext<'a> {
         if world.is_scoped() {
             world.authorize(Permission::Lock, project).await?;
         } else if held.lock().host.is_none() {
-            let acquired = lock::acquire(world.records.host.lock(project).await?, self).await?;
+            let acquired = queue::acquire(
+                world,
+                self.turn,
+                world.records.host.lock(project, "").await?,
+            )
+            .await?;
             held.lock().host = Some(acquired);
         }
         if held.lock().has_lease()
@@ -262,7 +287,13 @@ impl<'a> ProjectContext<'a> {
                 "project {project} is moving between a host and the cluster: an administrator must finish that with `orc up --cluster`"
             )));
         }
-        let lease = lock::acquire(world.records.cluster.lock(project).await?, self).await?;
+        let holder = serde_json::to_string(&self.turn.holder)?;
+        let lease = queue::acquire(
+            world,
+            self.turn,
+            world.records.cluster.lock(project, &holder).await?,
+        )
+        .await?;
         held.lock().keep_lease(lease, self.turn.expiry.clone());
         Ok(())
     }

@@ -14,7 +14,7 @@ use crate::files::transfer::wait_until_reported;
 use crate::handover;
 use crate::protection::settings;
 use crate::release::state::RecordedState;
-use crate::release::{crash_loops, up};
+use crate::release::up;
 
 pub(crate) async fn run(context: &ProjectContext<'_>, step: DockerStep) -> Result<Reply> {
     context.lock_unchecked().await?;
@@ -66,13 +66,12 @@ pub(crate) async fn run(context: &ProjectContext<'_>, step: DockerStep) -> Resul
                 handover::validate(context, options, None).await?.0.into(),
             ));
         }
-        DockerStep::Release { up, were_up } => {
+        DockerStep::Release(up) => {
             up::converge(context, up, context.observe().await?, "up").await?;
-            crash_loops::settle(context, context.turn.began, |name| were_up.contains(name)).await?;
             journal::finish(context).await?;
         }
         DockerStep::Conclude(options) => {
-            up::conclude(context, &options, context.turn.began).await?;
+            up::conclude(context, &options, context.turn.holder.since).await?;
         }
         DockerStep::Withdraw => {
             withdraw(&context.with_project(&whole_project(context.project))).await?;

@@ -22,6 +22,7 @@ mod lock;
 mod one_off;
 mod protection;
 mod push;
+mod queue;
 mod record;
 mod release;
 mod restore;
@@ -30,6 +31,7 @@ mod scoped;
 mod service;
 mod stack;
 mod target;
+mod trial;
 mod turn;
 mod world;
 

@@ -2,7 +2,6 @@
 
 use futures_util::TryStreamExt;
 use orc_base::{Error, Result};
-use orc_compose::job::notice::{Notice, Report};
 use orc_host::stream::Stream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -31,13 +30,6 @@ impl ProjectLock {
             expiry.0.send_replace(true);
         });
     }
-}
-
-pub(crate) async fn acquire(mut lock: Stream<bool>, report: &dyn Report) -> Result<Stream<bool>> {
-    while lock.try_next().await? == Some(false) {
-        report.notice(Notice::Waiting);
-    }
-    Ok(lock)
 }
 
 pub(crate) fn lost() -> Error {

@@ -10,6 +10,7 @@ use orc_compose::record::Revision;
 use orc_docker_api::sources::Sources;
 
 use crate::context::ProjectContext;
+use crate::record;
 use crate::release::state::RecordedState;
 use crate::release::{revision, up};
 
@@ -68,4 +69,28 @@ pub(crate) async fn follow_project(context: &ProjectContext<'_>) {
     {
         context.warn(&format!("the project's source has not moved yet: {error}"));
     }
+}
+
+/// Undoes the pause of `stop` once all services are back.
+pub(crate) async fn resume(context: &ProjectContext<'_>) -> Result<()> {
+    if let Some(sources) = source(context).await? {
+        let running = context.view().running(&context.observe().await?).await?;
+        let record = record::read_or_empty(context).await?;
+        let was_stopped = |name: &String| {
+            record
+                .revisions
+                .last()
+                .and_then(|latest| latest.services.get(name))
+                .is_none_or(|service| service.stopped)
+        };
+        let is_back = running.services.iter().all(|(name, service)| {
+            service.is_up
+                || was_stopped(name)
+                || service.is_ready && !service.container.details.is_stopped
+        });
+        if is_back && sources.resume(&context.project.name.parse()?).await? {
+            context.notice(Notice::SourceResumed);
+        }
+    }
+    Ok(())
 }

@@ -9,3 +9,4 @@ pub(crate) mod revision;
 pub(crate) mod rollback;
 pub(crate) mod state;
 pub(crate) mod up;
+pub(crate) mod verdict;

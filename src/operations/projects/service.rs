@@ -1,26 +1,29 @@
 //! Accepts requests, and runs a job for each.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use futures_util::{StreamExt, stream};
-use orc_base::{Error, Id, Result};
+use orc_base::{Error, Result};
 use orc_compose::job::reply::{Event, Located, Reply};
-use orc_compose::job::request::{JobId, Locate, Request};
+use orc_compose::job::request::{Locate, Request};
 use orc_compose::record::{Location, Record};
 use orc_docker_api::projects::{Caller, Jobs, Projects};
 use orc_host::stream::Stream;
 use orc_records::ProjectRecords;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::task::JoinSet;
 use tracing::Instrument as _;
 
 use crate::job::Job;
+use crate::release::verdict;
 use crate::target::location;
-use crate::turn::Turn;
+use crate::turn::Turns;
 use crate::world::{Platform, World};
-use crate::{change, record};
+use crate::{change, record, trial};
 
 /// Each has a thread, also while it waits for a lock. The users of kubeconfigs have a limit of their own.
 const MAX_JOBS: usize = 256;
@@ -31,7 +34,9 @@ const MAX_PENDING_EVENTS: usize = 1 << 16;
 pub struct Service {
     records: Arc<ProjectRecords>,
     platform: Arc<dyn Platform>,
-    turns: Mutex<BTreeMap<JobId, Weak<Turn>>>,
+    turns: Arc<Turns>,
+    /// At most one for each project.
+    watches: Mutex<BTreeMap<String, JoinSet<()>>>,
     administrators: Arc<Semaphore>,
     tenants: Arc<Semaphore>,
 }
@@ -41,29 +46,25 @@ impl Service {
         Self {
             records: Arc::new(records),
             platform,
-            turns: Mutex::default(),
+            turns: Arc::default(),
+            watches: Mutex::default(),
             administrators: Arc::new(Semaphore::new(MAX_JOBS)),
             tenants: Arc::new(Semaphore::new(MAX_JOBS)),
         }
     }
 
-    /// The turn that a request continues, or else a new one.
-    fn turn(&self, project: &str, after: Option<&JobId>) -> Result<(JobId, Arc<Turn>)> {
-        let mut turns = self.turns.lock();
-        turns.retain(|_, turn| turn.strong_count() > 0);
-        if let Some(id) = after {
-            let turn = turns
-                .get(id)
-                .and_then(Weak::upgrade)
-                .filter(|turn| turn.project == project);
-            return Ok((id.clone(), turn.ok_or_else(crate::lock::lost)?));
-        }
-        let (id, turn) = (
-            Id::random().to_string(),
-            Arc::new(Turn::new(project, self.records.clock.now())),
+    fn watch(&self, world: &World, project: &str, location: Location) {
+        let (world, mut watch) = (
+            World {
+                job: Arc::new(Job::silent()),
+                ..world.clone()
+            },
+            JoinSet::new(),
         );
-        turns.insert(id.clone(), Arc::downgrade(&turn));
-        Ok((id, turn))
+        watch.spawn(trial::watch(world, project.to_owned(), location));
+        let mut watches = self.watches.lock();
+        watches.retain(|_, watch| watch.try_join_next().is_none());
+        watches.insert(project.to_owned(), watch);
     }
 }
 
@@ -99,7 +100,23 @@ impl Projects for Session {
     }
 
     async fn record(&self, project: &str, location: Location) -> Result<Record> {
-        record::read_at(&self.world(Job::silent()), project, location).await
+        let (world, project, (end, ended)) = (
+            self.world(Job::silent()),
+            project.to_owned(),
+            oneshot::channel(),
+        );
+        let record = record::read_at(&world, &project, location).await?;
+        if !verdict::is_open(&record, location) {
+            return Ok(record);
+        }
+        self.service.platform.spawn(Box::new(move || {
+            Box::pin(async move {
+                _ = end.send(trial::as_of_now(&world, &project, record, location).await);
+            })
+        }))?;
+        ended
+            .await
+            .map_err(|_| Error::internal("the job that judges the revision has died"))
     }
 
     async fn submit(&self, project: &str, mut request: Request) -> Result<Stream<Event>> {
@@ -115,30 +132,45 @@ impl Projects for Session {
                 "the daemon already runs {MAX_JOBS} jobs: try again"
             ))
         })?;
-        let (id, turn) = service.turn(project, request.after.as_ref())?;
+        let (id, turn) = service.turns.of(
+            project,
+            &request,
+            tenant.map(|tenant| &tenant.user),
+            service.records.clock.now(),
+        )?;
         let (events, mut received) = mpsc::channel(MAX_PENDING_EVENTS);
         let (end, ended) = oneshot::channel();
         let world = self.world(Job::new(
             std::mem::take(&mut request.inputs),
             events.clone(),
         ));
-        let user = tenant
-            .map(|tenant| &tenant.user)
-            .or(request.options.user.as_ref());
-        let span = tracing::info_span!("job", project, user = ?user);
-        let (own, superseded) = (turn.clone(), turn.supersede());
+        let span = tracing::info_span!("job", project, user = ?turn.holder.user);
+        let (own, superseded, daemon) = (turn.clone(), turn.supersede(), service.clone());
         service.platform.spawn(Box::new(move || {
             let job = async move {
                 let _running = (permit, own.running.lock().await);
+                let abandoned = async {
+                    events.closed().await;
+                    // A revoked kubeconfig loses its connection, and must lose its job too.
+                    if request.outlives_client && !own.is_scoped {
+                        own.is_orphaned.store(true, Ordering::Relaxed);
+                        std::future::pending::<()>().await;
+                    }
+                };
                 let result = tokio::select! {
                     biased;
                     () = superseded => return,
-                    () = events.closed() => return,
+                    () = abandoned => return,
+                    error = own.cancelled() => Err(error),
                     result = Box::pin(change::run(&world, &own, &request)) => result,
                 };
                 let needs = world.job.needs();
                 if needs.is_empty() && !request.keeps_lock {
                     own.unlock();
+                }
+                if needs.is_empty() && !request.options.dry_run && request.change.starts_services()
+                {
+                    daemon.watch(&world, &own.project, request.target);
                 }
                 let _ = end.send(if needs.is_empty() {
                     result

@@ -31,7 +31,17 @@ pub trait Copies: Send + Sync {
     async fn write(&self, document: Document, project: &str, value: Value) -> Result<()>;
 
     /// Locks a project until the stream is dropped. It yields `false` if it has to wait, and `true` once the lock is held.
-    async fn lock(&self, project: &str) -> Result<Stream<bool>>;
+    async fn lock(&self, project: &str, holder: &str) -> Result<Stream<bool>>;
+
+    /// The `holder` of a lock that several daemons share.
+    async fn holder(&self, _project: &str) -> Result<Option<String>> {
+        Ok(None)
+    }
+
+    /// Asks the daemon that has such a lock to give it up, which ends its stream.
+    async fn revoke(&self, _project: &str) -> Result<()> {
+        Ok(())
+    }
 }
 
 pub(crate) struct Files(pub(crate) Arc<Daemon>);
@@ -119,7 +129,7 @@ impl Copies for Files {
         .await
     }
 
-    async fn lock(&self, project: &str) -> Result<Stream<bool>> {
+    async fn lock(&self, project: &str, _: &str) -> Result<Stream<bool>> {
         Ok((self.0.lock_project)(&project.parse()?))
     }
 }
@@ -152,7 +162,21 @@ impl Copies for Secrets {
         .await
     }
 
-    async fn lock(&self, project: &str) -> Result<Stream<bool>> {
-        projects::lock((self.0.objects)().await?, self.0.clock.clone(), project).await
+    async fn lock(&self, project: &str, holder: &str) -> Result<Stream<bool>> {
+        projects::lock(
+            (self.0.objects)().await?,
+            self.0.clock.clone(),
+            project,
+            holder,
+        )
+        .await
+    }
+
+    async fn holder(&self, project: &str) -> Result<Option<String>> {
+        projects::lock_holder(&*(self.0.objects)().await?, project).await
+    }
+
+    async fn revoke(&self, project: &str) -> Result<()> {
+        projects::revoke_lock(&*(self.0.objects)().await?, project).await
     }
 }

@@ -10,7 +10,9 @@ use orc_base::task::blocking;
 use orc_base::{Context, Error, Result, os};
 use orc_compose::grants;
 use orc_compose::load::sops;
-use orc_docker_api::sources::{CHECKOUT_DIR, Job, REPORT_FILE, Report, Secrets, Source, USER};
+use orc_docker_api::sources::{
+    CHECKOUT_DIR, HOST_VARIABLE, Job, REPORT_FILE, Report, Secrets, Source, USER,
+};
 use orc_notation::git::Repository;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::pipe;
@@ -53,7 +55,7 @@ pub(crate) async fn run(socket: &Path, job: &Job, output: impl FnMut(&str)) -> R
         .map_err(|_| Error::timeout(format!("the job did not end within {}s", limit.as_secs())))?
 }
 
-async fn clean(job: &Job) -> Result<()> {
+pub(crate) async fn clean(job: &Job) -> Result<()> {
     for name in [REPORT_FILE, SSH_KEY, KNOWN_HOSTS] {
         fs::remove_file(&job.directory.join(name))?;
     }
@@ -113,6 +115,7 @@ pub(crate) fn sops_variable(source: &Source, secrets: &Secrets) -> Option<(&'sta
 /// Without credentials of its own, a source uses the Git and SSH settings of the daemon's user.
 fn command(socket: &Path, job: &Job) -> Result<Command> {
     let (mut command, secrets) = (Command::new("/proc/self/exe"), &job.secrets);
+    let repository = job.source.settings.repository.parse::<Repository>()?;
     os::new_process_group(&mut command)
         .arg0("orc")
         .args([
@@ -149,14 +152,15 @@ fn command(socket: &Path, job: &Job) -> Result<Command> {
         } else {
             "accept-new"
         };
-        command.env("SOURCE_DIRECTORY", &job.directory).env("GIT_SSH_COMMAND", format!(
+        command.env(HOST_VARIABLE, repository.host()).env("SOURCE_DIRECTORY", &job.directory).env("GIT_SSH_COMMAND", format!(
             "ssh -i \"$SOURCE_DIRECTORY/{SSH_KEY}\" -o \"UserKnownHostsFile='$SOURCE_DIRECTORY/{KNOWN_HOSTS}'\" \
              -o StrictHostKeyChecking={checking} -o HashKnownHosts=no -o IdentitiesOnly=yes -o BatchMode=yes \
              -o ControlPath=none -o ConnectTimeout=30 -o ServerAliveInterval=30"
         ));
     }
     if let Some(token) = &secrets.token {
-        let url = job.source.settings.repository.parse::<Repository>()?.url;
+        // Submodules and LFS objects have other paths.
+        let url = repository.origin();
         let user = if token.contains(':') {
             ""
         } else {

@@ -4,7 +4,7 @@ use orc_base::format::Format;
 use orc_base::{Error, Result, Time};
 use orc_compose::record::Record as Project;
 use orc_docker_api::sources::{
-    Action, Log, Report, Request, Run, Secrets, Source, Status, USER, is_in_checkout,
+    Action, Log, Report, Request, Run, STOP, Secrets, Source, Status, USER, is_in_checkout,
 };
 use orc_records::Stored;
 use serde::{Deserialize, Serialize};
@@ -50,10 +50,8 @@ impl Record {
     pub(crate) fn enqueue(&mut self, mut request: Request, latest: u64, time: Time) -> Result<u64> {
         let source = &mut self.source;
         source.settings.grants.append(&mut request.grants);
-        match request.action {
-            Action::Sync => (source.paused, self.resumed_at) = (None, latest),
-            Action::Rollback => source.paused = Some("rollback".into()),
-            Action::Push | Action::Redeploy | Action::Scale => {}
+        if request.action == Action::Sync {
+            (source.paused, self.resumed_at) = (None, latest);
         }
         let number = match source.runs.last() {
             Some(last) if last.status == Status::Queued && last.request == request => {
@@ -61,6 +59,15 @@ impl Record {
             }
             last => last.map_or(1, |last| last.number + 1),
         };
+        // Each is the answer to a run that does not end.
+        if request.action == Action::Rollback || request.allow_empty_volumes {
+            self.cancel(if request.action == Action::Rollback {
+                "rollback"
+            } else {
+                "source sync"
+            });
+        }
+        let source = &mut self.source;
         if source
             .runs
             .iter()
@@ -89,6 +96,27 @@ impl Record {
             ..Run::default()
         });
         Ok(number)
+    }
+
+    /// `start` undoes only what `stop` alone has done.
+    pub(crate) fn pause(&mut self, command: &str) {
+        if command != STOP || self.source.paused.is_none() {
+            self.source.paused = Some(command.to_owned());
+        }
+        self.cancel(command);
+    }
+
+    /// Ends the run in progress, and those that only a poll has asked for.
+    pub(crate) fn cancel(&mut self, command: &str) {
+        for run in &mut self.source.runs {
+            run.status = match run.status {
+                Status::Running => Status::Failed,
+                Status::Queued if run.request.action == Action::Push => Status::Skipped,
+                _ => continue,
+            };
+            run.message = format!("was cancelled by `{command}`");
+            self.source.head = run.commit.clone().or(self.source.head.take());
+        }
     }
 
     /// Takes the result of a fetch, and queues a run for a new commit.
@@ -153,6 +181,17 @@ impl Record {
             self.source.head.clone_from(&run.commit);
         }
         self.source.deployed = report.deployed.or(self.source.deployed.take());
+        let mut later = self
+            .source
+            .runs
+            .iter()
+            .filter(|other| other.number > run.number);
+        if run.request.action == Action::Rollback
+            && report.status.is_good()
+            && later.all(|other| other.request.action != Action::Sync)
+        {
+            self.source.paused = Some("rollback".into());
+        }
     }
 
     /// Notices what others have done to the project. A kubeconfig or an older client can roll back, but cannot pause.
@@ -168,6 +207,24 @@ impl Record {
             revision.by.starts_with("rollback") && revision.user.as_deref() != Some(USER)
         }) {
             self.source.paused.get_or_insert("rollback".into());
+        }
+        // Its trial goes on after the run has ended.
+        if let Some(deployed) = &self.source.deployed
+            && project
+                .find(deployed.revision)
+                .is_ok_and(|revision| !revision.outcome.is_good())
+            && let Some(run) = self
+                .source
+                .runs
+                .iter_mut()
+                .rfind(|run| run.status != Status::Skipped)
+            && run.status.is_good()
+        {
+            run.status = Status::Failed;
+            run.message = format!(
+                "has failed since it became revision {}: see `orc why`",
+                deployed.revision
+            );
         }
         if project
             .good()

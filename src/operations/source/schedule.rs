@@ -114,7 +114,7 @@ impl Service {
         if !self.store.get(&name).await?.is_busy() {
             return Ok(());
         }
-        let _slot = RUN_SLOTS.acquire().await;
+
         let start = |record: &mut Record| Ok(record.start().map(|run| (run, record.clone())));
         if let Some((mut run, record)) = self.store.change(&name, start).await? {
             let report = self.execute(&record, &mut run).await?;
@@ -180,20 +180,36 @@ impl Service {
             log.lock().append(line);
         };
         let flush = async {
-            loop {
+            while self.is_wanted(source, &attempt).await {
                 self.flush(source, &attempt, &log, &mut stored).await;
                 tokio::time::sleep(TICK).await;
             }
         };
-        let report = tokio::select! {
-            report = job::run(&self.daemon.socket, &job, output) => report,
-            never = flush => never,
+        let release = async {
+            if RUN_SLOTS.available_permits() == 0 {
+                log.lock().append("Waiting for the runs of other sources\n");
+            }
+            let _slot = RUN_SLOTS.acquire().await;
+            job::run(&self.daemon.socket, &job, output).await
         };
+        let report = tokio::select! {
+            report = release => report,
+            () = flush => Err(Error::not_found("the run was cancelled")),
+        };
+        job::clean(&job).await?;
         if let Err(error) = &report {
             log.lock().append(&format!("{error}\n"));
         }
         self.flush(source, &attempt, &log, &mut stored).await;
         report
+    }
+
+    /// Not after it was cancelled or taken over, or its source was removed.
+    async fn is_wanted(&self, source: &Source, run: &Run) -> bool {
+        match self.store.get(&source.project).await {
+            Ok(mut record) => record.attempt(run).is_some(),
+            Err(error) => error.kind() != Kind::NotFound,
+        }
     }
 
     /// A full disk must not stop a release.

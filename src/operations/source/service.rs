@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use orc_base::{Error, Id, Kind, Name, Result, fs, redact};
 use orc_compose::record::Record as Project;
-use orc_docker_api::sources::{Definition, Job, Log, Report, Request, Source, Sources, Step};
+use orc_docker_api::sources::{Definition, Job, Log, Report, Request, STOP, Source, Sources, Step};
 use orc_notation::git::Repository;
 use orc_records::Daemon;
 use parking_lot::Mutex;
@@ -196,10 +196,30 @@ impl Sources for Service {
 
     async fn pause(&self, project: &Name, command: &str) -> Result<()> {
         let pause = |record: &mut Record| {
-            record.source.paused = Some(command.to_owned());
+            record.pause(command);
             Ok(())
         };
         self.store.change(project.as_str(), pause).await
+    }
+
+    async fn resume(&self, project: &Name) -> Result<bool> {
+        self.store
+            .change(project.as_str(), |record| {
+                Ok(record
+                    .source
+                    .paused
+                    .take_if(|command| command == STOP)
+                    .is_some())
+            })
+            .await
+    }
+
+    async fn cancel(&self, project: &Name, command: &str) -> Result<()> {
+        let cancel = |record: &mut Record| {
+            record.cancel(command);
+            Ok(())
+        };
+        self.store.change(project.as_str(), cancel).await
     }
 
     async fn poll(&self, project: &Name) -> Result<()> {

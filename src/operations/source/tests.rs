@@ -76,6 +76,39 @@ fn a_rollback_pauses_until_a_sync() {
 }
 
 #[test]
+fn a_refused_rollback_does_not_pause() {
+    let record = &mut Record::default();
+    request(record, Action::Rollback);
+    assert!(push(record, "a", Status::Blocked));
+    assert_eq!(record.source.paused, None);
+}
+
+#[test]
+fn a_cancelled_commit_is_not_tried_again() {
+    let record = &mut Record::default();
+    poll(record, "a");
+    let run = record.start().unwrap();
+    record.attempt(&run).unwrap().commit = Some("a".into());
+    record.cancel("up");
+    assert!(record.attempt(&run).is_none());
+    assert!(!push(record, "a", Status::Succeeded) && push(record, "b", Status::Succeeded));
+}
+
+#[test]
+fn stop_does_not_replace_another_reason_for_a_pause() {
+    for (commands, reason) in [
+        (["stop", "down"], "down"),
+        (["rollback", "stop"], "rollback"),
+    ] {
+        let record = &mut Record::default();
+        commands
+            .into_iter()
+            .for_each(|command| record.pause(command));
+        assert_eq!(record.source.paused.as_deref(), Some(reason));
+    }
+}
+
+#[test]
 fn a_redeployment_does_not_hide_a_failed_commit() {
     let record = &mut Record::default();
     push(record, "b", Status::Failed);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::Result;
-use orc_base::clock::SystemClock;
 use orc_docker_api::projects::{Caller, Jobs as _};
 use orc_host::Volumes as _;
 use orc_host::fake::cluster::FakeCluster;
@@ -21,7 +20,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::disk::{Disk, partly, volume};
-use crate::world::{Link, Process, World};
+use crate::world::{Link, PausedClock, Process, World};
 
 #[derive(Default)]
 struct Memory(Mutex<BTreeMap<(Document, String), Value>>);
@@ -42,7 +41,7 @@ impl Copies for Memory {
         Ok(())
     }
 
-    async fn lock(&self, _: &str) -> Result<Stream<bool>> {
+    async fn lock(&self, _: &str, _: &str) -> Result<Stream<bool>> {
         Ok(lease(true, ()))
     }
 }
@@ -50,7 +49,7 @@ impl Copies for Memory {
 impl World {
     pub(crate) fn with_one_node() -> Self {
         Self::new(async |root| {
-            let clock = Arc::new(SystemClock);
+            let clock = PausedClock::start();
             let disk = Disk::new(root.join("machine"), true, clock.clone());
             let mut cluster = FakeCluster::new(clock.clone());
             cluster.files = Some(disk.clone());

@@ -7,8 +7,7 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
-use orc_base::clock::SystemClock;
-use orc_base::{Clock, Result, Time};
+use orc_base::Result;
 use orc_docker_api::Client;
 use orc_docker_api::client::Dial;
 use orc_docker_api::projects::Jobs;
@@ -24,16 +23,7 @@ use orc_records::{Daemon, ProjectRecords};
 
 use crate::disk::partly;
 use crate::membership::Cluster;
-use crate::world::{Link, Process, World};
-
-/// Advances only when all tasks are idle.
-struct PausedClock(tokio::time::Instant, Time);
-
-impl Clock for PausedClock {
-    fn now(&self) -> Time {
-        self.1.plus(self.0.elapsed())
-    }
-}
+use crate::world::{Link, PausedClock, Process, World};
 
 #[derive(Clone)]
 pub(crate) struct Socket(pub(crate) Arc<Cluster>, pub(crate) Options);
@@ -94,8 +84,7 @@ partly! { LocalIngress for NoRoutes, unused { blocked_ports() -> Vec<u16>; }
 impl World {
     pub(crate) fn with_three_nodes() -> Self {
         Self::new(async |root| {
-            let clock: Arc<dyn Clock> =
-                Arc::new(PausedClock(tokio::time::Instant::now(), SystemClock.now()));
+            let clock = PausedClock::start();
             let cluster = Cluster::start(root, clock.clone()).await?;
             for disk in cluster.disks.values().cloned() {
                 let mut events = disk.host.events(Default::default()).await?;

@@ -3,10 +3,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
+use orc_base::clock::SystemClock;
 use orc_base::{Clock, Error, Result, Time};
 use orc_compose::job::request::ClientSettings;
 use orc_compose::record::Location;
@@ -415,5 +418,25 @@ impl ClusterSystem for World {
     fn restore(&mut self, directory: &str, id: &str) -> Result<(), String> {
         let (done, notes) = self.with_notes(self.restore_backup(directory.as_ref(), id));
         done.ok_or(notes)
+    }
+}
+
+/// Advances only when all tasks are idle, and by a microsecond for each reading, so that no two things happen at once.
+pub(crate) struct PausedClock(tokio::time::Instant, Time, AtomicU64);
+
+impl PausedClock {
+    pub(crate) fn start() -> Arc<dyn Clock> {
+        Arc::new(Self(
+            tokio::time::Instant::now(),
+            SystemClock.now(),
+            AtomicU64::default(),
+        ))
+    }
+}
+
+impl Clock for PausedClock {
+    fn now(&self) -> Time {
+        self.1
+            .plus(self.0.elapsed() + Duration::from_micros(self.2.fetch_add(1, Ordering::Relaxed)))
     }
 }

@@ -4,8 +4,9 @@ use clap::{Args, Subcommand};
 use orc_commands::exit::{Outcome, or_interrupted};
 
 use crate::compose::{
-    alpha, bridge, build, config, copy, data, down, exec, forward, graph, history, lifecycle, lint,
-    list, logs, outdated, pause, plan, publish, pull, push, rollback, run, status, up, watch,
+    alpha, bridge, build, cancel, config, copy, data, down, exec, forward, graph, history,
+    lifecycle, lint, list, logs, outdated, pause, plan, publish, pull, push, rollback, run, status,
+    up, watch,
 };
 use crate::project::ProjectFlags;
 use crate::session::Session;
@@ -32,6 +33,7 @@ enum ComposeCommand {
     History(history::History),
     /// Roll back to a previous revision
     Rollback(rollback::Rollback),
+    Cancel(cancel::Cancel),
     Clone(crate::backup::clone::CloneProject),
     Outdated(outdated::Outdated),
     /// Build the project's images
@@ -121,6 +123,7 @@ impl ComposeCommand {
         matches!(
             self,
             Self::Up(_)
+                | Self::Rollback(_)
                 | Self::Exec(_)
                 | Self::Run(_)
                 | Self::Attach(_)
@@ -150,6 +153,7 @@ impl Compose {
             ComposeCommand::History(command) => command.run(session, &project).await,
             ComposeCommand::Clone(command) => command.run(session, project).await,
             ComposeCommand::Rollback(command) => command.run(session, project).await,
+            ComposeCommand::Cancel(command) => command.run(session, &project).await,
             ComposeCommand::Build(command) => command.run(session, project).await,
             ComposeCommand::Ps(command) => command.run(session, &project).await,
             ComposeCommand::Logs(command) => command.run(session, &project).await,

@@ -4,6 +4,7 @@
 pub(crate) mod alpha;
 pub(crate) mod bridge;
 pub(crate) mod build;
+mod cancel;
 pub(crate) mod command;
 pub(crate) mod config;
 pub(crate) mod copy;

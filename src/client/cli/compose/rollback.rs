@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use orc_commands::exit::{OK, Outcome, or_interrupted};
-use orc_compose::job::request::Replay;
+use orc_compose::job::request::{Change, Replay};
 use orc_compose::plan::Up;
 use orc_deploy::commands;
 use orc_notation::flags::time;
@@ -16,13 +16,13 @@ use crate::session::Session;
 /// Roll back to the services, images and sent files of a previous revision
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc compose rollback             roll back to the last good revision before the current one\n  \
+    orc compose rollback             roll back to the previous good revision; repeat it to go further back\n  \
     orc compose rollback 3           roll back to revision 3 of `orc compose history`\n  \
     orc compose --dry-run rollback   show what a rollback would do\n\n\
     The project's files are not modified, so the next `up` applies them again. Services follow\n\
     `deploy.rollback_config`. Data and secrets are not rolled back.")]
 pub(crate) struct Rollback {
-    /// Wait for services to be running or healthy
+    /// Wait for services to be running or healthy, and fail unless they keep working for 5 seconds
     #[arg(long)]
     wait: bool,
     /// Maximum time in seconds to wait for services to be running or healthy
@@ -55,9 +55,12 @@ impl Rollback {
             remove_orphans: flags.removes_orphans(self.remove_orphans.then_some(true)),
             ..Up::default()
         };
+        let which = Replay::Rollback(self.revision);
+        let reply = context
+            .submit_interruptible(Change::Replay(which.clone(), options.clone()))
+            .await?;
         or_interrupted(async {
-            let number =
-                commands::replay(&context, Replay::Rollback(self.revision), options).await?;
+            let number = commands::finish_replay(&context, which, &options, reply).await?;
             if !flags.dry_run {
                 out::note(&format!("Rolled back to revision {number}"));
             }

@@ -356,9 +356,14 @@ impl Up {
         }
         self.validate(&flags)?;
         let yes = self.converge.yes;
-        let mut project = flags
-            .load_with_consent(session, &self.services, yes)
-            .await?;
+        let mut project = match flags.load_with_consent(session, &self.services, yes).await {
+            Ok(project) => project,
+            Err(error) => {
+                // The error in the files is the one to report.
+                let _ = flags.record_rejection(session).await;
+                return Err(error.into());
+            }
+        };
         if project.services.is_empty() && !flags.all_resources {
             let text = "no service selected: name one, or enable a profile with `--profile`";
             return Err(Error::invalid(text).into());

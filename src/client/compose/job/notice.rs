@@ -2,15 +2,19 @@
 
 use std::path::PathBuf;
 
+use orc_base::Time;
 use orc_host::system::doctor::BlockedPort;
 use serde::{Deserialize, Serialize};
 
+use crate::job::request::Origin;
 use crate::record::Location;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Notice {
     /// Another command has the project's lock.
-    Waiting,
+    Waiting(Option<Holder>),
+    Cancelled(Holder),
+    NothingToCancel,
     CanaryPassed(String),
     CanaryAborted(String),
     RollingBack {
@@ -59,6 +63,7 @@ pub enum Notice {
     },
     BackupsUnscheduled,
     SourcePaused,
+    SourceResumed,
     /// Each with its service.
     Addresses(Vec<(String, String)>),
     BlockedPorts(Vec<BlockedPort>),
@@ -76,4 +81,15 @@ pub trait Report {
     fn warn_all(&self, texts: &[String]) {
         texts.iter().for_each(|text| self.warn(text));
     }
+}
+
+/// The command that has a project's lock. A cluster stores it in the Lease.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Holder {
+    /// Empty if it has no single name.
+    pub command: String,
+    pub user: Option<String>,
+    pub since: Time,
+    pub origin: Origin,
 }

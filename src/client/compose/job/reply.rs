@@ -38,7 +38,7 @@ pub enum Event {
 pub enum Reply {
     Done,
     Needs(Vec<Need>),
-    /// The number of the revision that was replayed or started.
+    /// The number of the revision that was replayed.
     Revision(Option<u64>),
     /// Only the project's source has the secrets of this revision, so it has to replay it.
     AskSource(u64),

@@ -32,6 +32,8 @@ pub struct Request {
     pub after: Option<JobId>,
     /// The user has interrupted the change, so the job only undoes what must not stay.
     pub is_interrupted: bool,
+    /// The client says so if its user interrupts, so a lost connection does not end the job.
+    pub outlives_client: bool,
     /// More requests follow, so the lock stays even if this one has no needs.
     pub keeps_lock: bool,
 }
@@ -126,8 +128,10 @@ pub enum Change {
     },
     /// Takes the lock, and brings the record up to date with what runs.
     Reconcile,
-    /// Marks the latest revision as failed if it has this number.
-    Abort(u64),
+    /// Records an `up` whose files do not load, so that a rollback after it does not undo the release before it.
+    Reject,
+    /// Ends the command that has the project's lock.
+    Cancel,
     ClearHistory,
     /// Changes nothing.
     Query(Query),
@@ -250,11 +254,7 @@ pub enum DockerStep {
     },
     /// Builds, pulls and plans.
     Validate(Up),
-    /// Fails unless the services keep running. `were_up` ran in Docker.
-    Release {
-        up: Up,
-        were_up: BTreeSet<String>,
-    },
+    Release(Up),
     Conclude(Up),
     /// Removes the release.
     Withdraw,
@@ -311,4 +311,54 @@ pub struct Locate {
     /// The names of the project's networks, by which a worker can tell that it runs on the cluster.
     pub networks: Vec<String>,
     pub is_in_group: bool,
+}
+
+impl Change {
+    /// The command that users know it by, or else the empty string.
+    pub fn command(&self) -> &'static str {
+        match self {
+            Self::Apply(_, Command::Create) => "create",
+            Self::Apply(_, Command::Scale) | Self::Replay(Replay::Scale(..), _) => "scale",
+            Self::Apply(_, Command::Watch { .. }) | Self::Rebuild { .. } => "watch",
+            Self::Apply(..) | Self::FromDocker(_) => "up",
+            Self::Replay(Replay::Rollback(_), _) => "rollback",
+            Self::Replay(Replay::Redeploy, _) => "redeploy",
+            Self::Start(_) => "start",
+            Self::Restart(_) => "restart",
+            Self::Remove { .. } => "rm",
+            Self::Down(_) => "down",
+            Self::Run { .. } => "run",
+            Self::DeployStack(_) => "stack deploy",
+            Self::RemoveStack { .. } => "stack rm",
+            Self::Cancel => "cancel",
+            _ => "",
+        }
+    }
+
+    /// Whether it says what the project is to be, so that it need not wait for a release that nobody is watching.
+    pub fn is_decisive(&self) -> bool {
+        matches!(
+            self,
+            Self::Apply(..)
+                | Self::Replay(..)
+                | Self::Down(_)
+                | Self::DeployStack(_)
+                | Self::RemoveStack { .. }
+                | Self::Lock { .. }
+        )
+    }
+
+    /// Whether it can begin the trial of a revision.
+    pub fn starts_services(&self) -> bool {
+        matches!(
+            self,
+            Self::Apply(..)
+                | Self::StartAttached(_)
+                | Self::Replay(..)
+                | Self::Start(_)
+                | Self::Restart(_)
+                | Self::Restore(RestoreStep::Start { .. })
+                | Self::FromDocker(DockerStep::Release(_))
+        )
+    }
 }

@@ -66,20 +66,51 @@ impl Record {
             .filter(move |revision| !std::mem::replace(&mut is_repeated, revision.repeats))
     }
 
-    /// The last good state before the latest revision. After a failure that changed nothing, that is what runs.
+    /// The last good state before the latest revision, or before the one that this returned to, so that each rollback goes
+    /// further back. After a failure that changed nothing, it is what runs.
     pub fn rollback_target(&self) -> Result<&Revision> {
-        let latest = self.revisions.last().map(|latest| latest.number);
-        let target = self
-            .states()
-            .find(|revision| Some(revision.number) != latest);
+        let target = self.revisions.last().and_then(|latest| {
+            let has_run = latest
+                .services
+                .values()
+                .all(|service| service.fingerprint.is_some() || service.replicas == Some(0));
+            let before = match latest.rolled_back_to() {
+                // It did not get that far, so it is tried again.
+                Some(number) if !latest.outcome.is_good() && !has_run => number.saturating_add(1),
+                _ => self.origin(latest),
+            };
+            self.good().find(|revision| revision.number < before)
+        });
         target.ok_or_else(|| Error::not_found("no previous revision to roll back to"))
     }
 
-    /// The revisions whose images and files are in use.
+    /// The number under which the state of `revision` was first deployed.
+    fn origin(&self, revision: &Revision) -> u64 {
+        let mut number = revision.number;
+        for candidate in self.revisions.iter().rev() {
+            if candidate.number == number {
+                let repeated = self
+                    .good()
+                    .find(|good| candidate.repeats && good.number < number);
+                number = candidate
+                    .rolled_back_to()
+                    .or(repeated.map(|good| good.number))
+                    .unwrap_or(number);
+            }
+        }
+        number
+    }
+
+    /// The revisions whose images and files are in use. One that is still on trial may not work.
     pub(super) fn retained(&self) -> impl Iterator<Item = &Revision> {
+        let proven = self
+            .good()
+            .find(|revision| revision.on_trial_since().is_none());
+        let rollbacks = self.rollback_target().ok().into_iter().chain(proven);
         self.states()
             .take(KEPT_REVISIONS)
             .chain(self.revisions.last())
+            .chain(rollbacks)
     }
 
     /// The newest revision that has a service as it runs, preferably a good one.
@@ -130,6 +161,7 @@ impl Record {
                 by: "up".into(),
                 commit: Some(commit.into()),
                 repeats: true,
+                is_watched: false,
                 ..good
             });
         }

@@ -8,6 +8,7 @@ use orc_host::image::ImageConfig;
 use crate::model::Project;
 use crate::output::generate::generate;
 use crate::record::document::Document;
+use crate::record::judge::Evidence;
 use crate::record::{Outcome, Record, Revision, Running, ServiceRevision};
 use crate::state::config_hash;
 use crate::state::observe::Observed;
@@ -18,10 +19,10 @@ impl Record {
     pub fn reconcile(
         &mut self,
         project: &Project,
-        running: &Running,
+        evidence: Evidence<'_>,
         observed: &Observed,
-        now: Time,
     ) -> Result<()> {
+        let Evidence { running, now, .. } = evidence;
         match self.revisions.last().map(|latest| latest.outcome) {
             Some(Outcome::Unfinished) => self.fail(Outcome::Interrupted, running, observed),
             // The daemon finishes a rolling update whose client has left.
@@ -40,40 +41,9 @@ impl Record {
             .retain(|name| !running.services.contains_key(name));
         self.completed
             .extend(completed.map(|(name, _)| name.clone()));
-        self.confirm_latest(running);
+        self.judge(evidence);
         self.link_legacy(running);
         self.adopt(project, running, observed, now)
-    }
-
-    /// A revision that runs in full and is ready is good, however its command ended.
-    fn confirm_latest(&mut self, running: &Running) {
-        let is_new = self
-            .good()
-            .next()
-            .is_none_or(|good| good.unchanged_services(running).len() < running.services.len());
-        let Some(latest) = self
-            .revisions
-            .last_mut()
-            .filter(|latest| is_new && !latest.outcome.is_good() && !latest.incomplete)
-        else {
-            return;
-        };
-        let is_ready = |(name, service): (&String, &ServiceRevision)| {
-            service.stopped
-                || service.replicas == Some(0)
-                || running
-                    .services
-                    .get(name)
-                    .is_some_and(|found| found.is_ready)
-        };
-        if latest.unchanged_services(running).len() == running.services.len()
-            && latest.services.iter().all(is_ready)
-        {
-            latest.outcome = match latest.outcome {
-                Outcome::Created => Outcome::Succeeded,
-                _ => Outcome::Recovered,
-            };
-        }
     }
 
     /// Releases before 0.4.0 stored no fingerprints. On a host, the hash identifies a version. On a cluster, a service

@@ -7,7 +7,6 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Result;
-use orc_host::container::State;
 
 use crate::record::document::Document;
 use crate::record::{Outcome, Record, Revision, Running, RunningService, ServiceRevision};
@@ -37,38 +36,14 @@ impl Record {
     }
 
     /// Ends the revision of [`Self::begin`] with `outcome`. Services that have a version which no revision knows got
-    /// it from this one. If it ran, and is the last good state, whose health was never checked, it is dropped: that is what a
-    /// rollback has to undo.
+    /// it from this one.
     pub fn fail(&mut self, outcome: Outcome, after: &Running, observed: &Observed) {
         // After an interruption, another tool may have been at work.
         self.link_latest(after, observed, |service, found| {
             outcome == Outcome::Failed || found.hash().is_none_or(|hash| hash == service.hash)
         });
-        let Some(attempt) = self.revisions.pop() else {
-            return;
-        };
-        let was_started = |name| {
-            after.services.get(name).is_some_and(|found| {
-                found.is_up || !matches!(found.container.state, State::Created { .. })
-            })
-        };
-        let has_run = attempt.services.iter().all(|(name, service)| {
-            service.stopped || service.replicas == Some(0) || was_started(name)
-        });
-        if !self
-            .good()
-            .next()
-            .is_some_and(|good| has_run && !good.waited && attempt.is_same_state(good, after))
-        {
-            let number = self
-                .revisions
-                .last()
-                .map_or(1, |last| last.number.saturating_add(1));
-            self.revisions.push(Revision {
-                number,
-                outcome,
-                ..attempt
-            });
+        if let Some(attempt) = self.revisions.last_mut() {
+            attempt.outcome = outcome;
         }
     }
 
@@ -112,14 +87,7 @@ impl Record {
                 service.link(running, observed);
             }
         }
-        if revision.outcome.is_good()
-            && !intent.waited
-            && deployed
-                .iter()
-                .any(|name| self.is_still_failing(name, before, after))
-        {
-            revision.outcome = Outcome::Degraded;
-        }
+
         // On a host, hooks run only when a container starts.
         let has_started_nothing = after.services.iter().all(|(name, new)| {
             new.hash().is_some()
@@ -136,16 +104,6 @@ impl Record {
         Ok(())
     }
 
-    /// Whether a service still has a version that only failed releases had, and that was started without becoming ready.
-    fn is_still_failing(&self, service: &str, before: &Running, after: &Running) -> bool {
-        before.services.get(service).is_some_and(|found| {
-            found.is_failing_or_unready() && !matches!(found.container.state, State::Created { .. })
-        }) && before.fingerprint(service) == after.fingerprint(service)
-            && self.version_of(service, before).is_some_and(|version| {
-                !version.outcome.is_good() && version.outcome != Outcome::Created
-            })
-    }
-
     /// Adds a finished revision, unless the latest one is the same state.
     fn add(&mut self, mut revision: Revision, before: &Running) {
         let Some(latest) = self.revisions.last_mut() else {
@@ -158,8 +116,13 @@ impl Record {
             let is_trusted = latest.author.is_none() && revision.author.is_none();
             let is_linked =
                 |(a, b): (&ServiceRevision, &ServiceRevision)| a.fingerprint == b.fingerprint;
-            if !latest.outcome.is_good() {
-                latest.outcome = revision.outcome;
+            if latest.outcome.is_good() {
+                // To start it again is no new trial.
+                for (name, service) in &mut revision.services {
+                    service.trial = latest.services.get(name).and_then(|known| known.trial);
+                }
+            } else {
+                (latest.outcome, latest.is_watched) = (revision.outcome, revision.is_watched);
             }
             if is_trusted
                 || !revision
@@ -176,7 +139,7 @@ impl Record {
                     commit: latest.commit.take(),
                     outcome: latest.outcome,
                     repeats: latest.repeats,
-                    waited: latest.waited || revision.waited,
+                    is_watched: latest.is_watched,
                     ..revision
                 };
             }
@@ -341,7 +304,7 @@ impl Record {
 
 impl Revision {
     /// A service in `existing` that has another fingerprint got an input that is not recorded, such as a secret.
-    fn is_same_state(&self, other: &Self, existing: &Running) -> bool {
+    pub(super) fn is_same_state(&self, other: &Self, existing: &Running) -> bool {
         let is_unchanged = |(name, service): (&String, &ServiceRevision)| {
             let old = other
                 .services

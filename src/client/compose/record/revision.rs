@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::Project;
 use crate::output::render::{self, Format};
 use crate::record::document::Document;
+use crate::record::judge::Trial;
 use crate::state::observe::Observed;
 
 /// Optional members are omitted: a manager takes a revision that is stored differently for a new one.
@@ -33,9 +34,9 @@ pub struct Revision {
     pub commit: Option<String>,
     #[serde(default, skip_serializing_if = "Outcome::is_default")]
     pub outcome: Outcome,
-    /// The command waited for its services to be healthy.
+    /// It has succeeded, and the first verdict about its services is still to come.
     #[serde(default, skip_serializing_if = "Not::not")]
-    pub waited: bool,
+    pub is_watched: bool,
     /// It returned to the previous good revision after a failure, so the two are one state.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub repeats: bool,
@@ -59,7 +60,7 @@ pub struct Revision {
 pub enum Outcome {
     #[default]
     Succeeded,
-    /// The command failed or was interrupted, but all its services became ready later.
+    /// It failed or was interrupted, but all its services worked later.
     Recovered,
     /// The command is still running, or was interrupted and none has followed.
     Unfinished,
@@ -119,6 +120,9 @@ pub struct ServiceRevision {
     pub files: BTreeMap<String, FileRevision>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seccomp_profile: Option<String>,
+    /// Until this version has been seen to work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial: Option<Trial>,
     /// Set if another tool deployed it. The definition is then only an approximation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopted: Option<Spec>,
@@ -244,13 +248,18 @@ impl Revision {
             outcome: Outcome::Succeeded,
             repeats: false,
             incomplete: false,
-            waited: false,
+            is_watched: false,
             working_dir: project.working_dir.clone(),
             files: project.files.clone(),
             relative_binds: Some(project.relative_binds.clone()),
             text: render::render(project, Format::Yaml, &[], true)?,
             services: services.collect(),
         })
+    }
+
+    /// The number of the revision that a rollback returned to.
+    pub fn rolled_back_to(&self) -> Option<u64> {
+        self.by.strip_prefix("rollback to ")?.parse().ok()
     }
 
     /// The same revision for a checkout in `directory`.

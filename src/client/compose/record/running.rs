@@ -1,9 +1,12 @@
 //! What a project runs now, in the same terms for a host and a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use orc_base::Result;
-use orc_host::container::{Container, ContainerSpec, HealthStatus, Mount, SCHEDULE_LABEL, State};
+use orc_host::container::{
+    Container, ContainerSpec, Health, HealthStatus, Mount, SCHEDULE_LABEL, State,
+};
 use orc_host::network::Network;
 use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_host::swarm::{Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateState};
@@ -13,7 +16,7 @@ use crate::plan::{WaitCondition, compare};
 use crate::record::Spec;
 use crate::stack::steps::started_spec;
 use crate::stack::volumes::has_generated_name;
-use crate::state::deployed::{Deployed, is_stopped, update_state};
+use crate::state::deployed::{Deployed, is_stopped, is_unhealthy, is_unreachable, update_state};
 use crate::state::observe::{Observed, label};
 use crate::state::{digest, labels, task_containers};
 
@@ -35,6 +38,8 @@ pub struct RunningService {
     pub is_uniform: bool,
     /// A replica of that version. On a cluster, its image ID is known only once it has been inspected.
     pub container: Container,
+    /// All replicas, as far as the managers know them. Without those on nodes that are down.
+    pub containers: Arc<[Container]>,
     pub spec: Spec,
     pub replicas: u64,
     /// It runs, or will run without a command.
@@ -112,6 +117,7 @@ impl RunningService {
                 .all(|other| container_fingerprint(other) == fingerprint),
             fingerprint,
             container: newest.clone(),
+            containers: all().cloned().collect(),
             spec: Spec::Container(spec.into()),
             replicas: replicas.len() as u64,
             is_up: is_idle || all().any(compare::is_up),
@@ -157,6 +163,11 @@ impl RunningService {
         Ok(Self {
             fingerprint: service_fingerprint(spec.clone())?,
             is_uniform: tasks.iter().all(|task| task.is_current),
+            containers: tasks
+                .iter()
+                .filter(|task| !is_unreachable(task))
+                .map(|task| replica_of(deployed, service, task))
+                .collect(),
             container,
             replicas: match spec.mode {
                 ServiceMode::Replicated(count)
@@ -270,4 +281,33 @@ fn fingerprint(mut value: Value) -> String {
     }
     prune(&mut value);
     digest::sha256_hex(&value.to_string())[..FINGERPRINT_DIGITS].to_owned()
+}
+
+/// Adds what a task tells about its health, and that one without a node has not failed.
+fn replica_of(deployed: &Deployed, service: &Service, task: &Task) -> Container {
+    let mut container = task_containers::from_task(deployed, service, task);
+    let status = match task.state {
+        TaskState::Pending => {
+            container.state = State::Created { exit: None };
+            None
+        }
+        TaskState::Starting if is_unhealthy(task) => Some(HealthStatus::Unhealthy),
+        TaskState::Starting => Some(HealthStatus::Starting),
+        TaskState::Running
+            if container
+                .spec
+                .healthcheck
+                .as_ref()
+                .is_some_and(|check| check.test != ["NONE"]) =>
+        {
+            Some(HealthStatus::Healthy)
+        }
+        _ => None,
+    };
+    container.health = status.map(|status| Health {
+        status,
+        failing_streak: 0,
+        log: Vec::new(),
+    });
+    container
 }

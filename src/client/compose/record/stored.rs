@@ -97,6 +97,9 @@ mod tests {
         let revisions = expected["revisions"].as_array_mut().unwrap();
         revisions.extend(attempts.as_array().unwrap().iter().cloned());
         revisions.sort_by_key(|revision| revision["number"].as_u64());
+        for revision in revisions {
+            revision.as_object_mut().unwrap().remove("waited");
+        }
         assert_eq!(
             Record::from_json(fixture()).unwrap().to_json().unwrap(),
             expected
@@ -110,6 +113,8 @@ mod tests {
         for _ in 0..50 {
             record.push(Revision {
                 outcome: crate::record::Outcome::Failed,
+                by: "up".into(),
+                repeats: false,
                 ..good[0].clone()
             });
             record.trim(&Default::default());

@@ -10,7 +10,6 @@ use std::time::Duration;
 use orc_base::os::{Signal, SignalKind, signal};
 use orc_base::{Result, Time};
 use orc_compose::events::{ResourceEvent, Status};
-use orc_compose::job::reply::Reply;
 use orc_compose::job::request::Change;
 use orc_compose::plan::{Kill, Stop, Up};
 use orc_compose::state::{labels, names};
@@ -112,8 +111,6 @@ pub struct Foreground<'a> {
     context: &'a ProjectContext<'a>,
     signals: Signals,
     watch: WatchSwitch<'a>,
-    /// The revision that this command has started.
-    revision: Option<u64>,
 }
 
 impl<'a> Foreground<'a> {
@@ -127,7 +124,7 @@ impl<'a> Foreground<'a> {
             options,
             context,
             signals: Signals::listen()?,
-            revision: None,
+
             watch,
         })
     }
@@ -157,9 +154,7 @@ impl<'a> Foreground<'a> {
             }
             StopReason::Aborted(exited) => {
                 self.announce_stop("Aborting on container exit...");
-                if let Some(number) = self.revision.filter(|_| exited.0 != 0) {
-                    self.context.submit(Change::Abort(number)).await?;
-                }
+
                 self.stop(&mut follower, named_services).await?;
                 Ok(Exit::Code(
                     self.service_exit_code().await?.unwrap_or(exited.0),
@@ -262,7 +257,7 @@ impl<'a> Foreground<'a> {
             }
             let exited = tokio::select! {
                             result = &mut start, if !started => {
-                                if let Reply::Revision(number) = result? { self.revision = number; }
+                                result?;
             started = true;
             self.catch_up(follower, to_start).await?
                             }

@@ -479,6 +479,7 @@ impl Restore {
             },
             wait: self.verifies_within.is_some(),
             wait_timeout: self.verifies_within,
+            awaits_verdict: self.journal.is_some(),
             ..Up::default()
         };
         if self.own.is_some() {

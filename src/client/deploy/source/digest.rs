@@ -62,7 +62,7 @@ pub(super) fn of(checkout: &Checkout<'_>, project: &Project) -> Result<String> {
     Ok(Digest::of(text.as_bytes()).hex().to_owned())
 }
 
-fn fingerprint(path: PathBuf) -> Result<String> {
+pub(super) fn fingerprint(path: PathBuf) -> Result<String> {
     Source {
         path,
         ..Source::default()

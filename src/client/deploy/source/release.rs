@@ -1,13 +1,17 @@
 //! Releases a commit, and returns to the last good release if that fails. The caller holds the project's lock throughout.
 
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
 use orc_base::units::format_duration;
 use orc_base::{Error, Result};
 use orc_compose::job::reply::Reply;
 use orc_compose::job::request::{Change, Command, PushStep, Query};
+use orc_compose::load::files;
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::{BuildPolicy, Up};
-use orc_compose::record::{Location, Record, Revision, Running};
+use orc_compose::record::{Location, Record, Revision, Running, paths};
 use orc_compose::state::observe::Observed;
 use orc_docker_api::sources::{Action, Deployed, Report, Request, Run, Status, is_in_checkout};
 use orc_terminal::{escape, out};
@@ -80,6 +84,14 @@ async fn restore_tags(context: &ProjectContext<'_>, before: &Before) {
             out::warning(&format!("the tag {name} was not restored: {error}"));
         }
     }
+}
+
+/// A file such as `.keep` only holds a directory in Git.
+fn has_visible_files(directory: &Path) -> bool {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .into_iter()
+        .any(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
 }
 
 fn runs_exactly(revision: &Revision, running: &Running) -> bool {
@@ -250,6 +262,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         let mut options = Up {
             build: BuildPolicy::Always,
             wait: true,
+            awaits_verdict: true,
             remove_orphans: true,
             allow_empty_volumes,
             ..Up::default()
@@ -260,6 +273,12 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         } else if let Some(found) = in_docker.data() {
             return blocked(format!(
                 "would start without the data that Docker has ({found}): run `orc up --from-docker` first, or `orc source sync {name} --allow-empty-volumes --commit {commit:.12}`"
+            ));
+        }
+        let unsent = self.unsent_changes(&context, commit).await?;
+        if let Some(path) = unsent.first().filter(|_| !allow_empty_volumes) {
+            return blocked(format!(
+                "changes {path}, which is data because services can write to it, so the change would not arrive: if they only read it, add `:ro`; then confirm with `orc source sync {name} --allow-empty-volumes --commit {commit:.12}`"
             ));
         }
         *phase = Phase::Build;
@@ -300,6 +319,69 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             latest(&context).await?,
             "runs as",
         ))
+    }
+
+    /// The directories of `commit` that differ from those of the deployed one, although the services keep theirs.
+    async fn unsent_changes(
+        &self,
+        context: &ProjectContext<'_>,
+        commit: &str,
+    ) -> Result<Vec<String>> {
+        let Some(deployed) = self
+            .checkout
+            .job
+            .source
+            .deployed
+            .as_ref()
+            .filter(|deployed| deployed.commit != commit)
+        else {
+            return Ok(Vec::new());
+        };
+        let (project, (data, _)) = (context.project, context.survey().await?);
+        let mounted = data
+            .mounts
+            .iter()
+            .filter(|mount| !mount.service.is_empty())
+            .filter_map(|mount| mount.path_in(project));
+        let mut directories = BTreeSet::from_iter(mounted);
+        directories.retain(|path| {
+            let mut binds = project
+                .services
+                .values()
+                .flat_map(|service| paths::binds(project, service));
+            let is_writable = binds.any(|(source, mount)| source == path && !mount.read_only);
+            is_writable
+                && self.checkout.check_file(path).is_ok()
+                && path.is_dir()
+                && has_visible_files(path)
+        });
+        if directories.is_empty() {
+            return Ok(Vec::new());
+        }
+        let fingerprints = async |commit| {
+            (self.switch)(commit).await?;
+            let fingerprint = |path: &PathBuf| {
+                self.checkout
+                    .check_file(path)
+                    .and_then(|()| digest::fingerprint(path.clone()))
+                    .ok()
+            };
+            Ok::<_, Error>(Vec::from_iter(directories.iter().map(fingerprint)))
+        };
+        let (old, new) = (
+            fingerprints(&deployed.commit).await.unwrap_or_default(),
+            fingerprints(commit).await?,
+        );
+        // This puts the source's own files back.
+        self.checkout.load(commit, false)?;
+        let changed = directories
+            .iter()
+            .zip(new)
+            .enumerate()
+            .filter(|(index, (_, new))| old.get(*index) != Some(new));
+        Ok(changed
+            .map(|(_, (path, _))| files::relative(&project.working_dir, path))
+            .collect())
     }
 
     /// Whether these inputs already run. Without its cache, a build would give another image.

@@ -38,7 +38,8 @@ impl Depth {
             | Change::RemoveStack { .. } => Self::Project,
             Change::Journal(_)
             | Change::Lock { .. }
-            | Change::Abort(_)
+            | Change::Reject
+            | Change::Cancel
             | Change::ClearHistory
             | Change::RunHooks { .. }
             | Change::Query(

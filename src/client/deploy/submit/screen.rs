@@ -2,18 +2,20 @@
 
 use std::sync::Arc;
 
-use orc_base::Result;
 use orc_base::clock::{Clock, SystemClock};
+use orc_base::{Result, Time};
 use orc_commands::ufw;
 use orc_compose::converge::{Observer, OperationEvent, Phase};
-use orc_compose::job::notice::{Notice, Report};
+use orc_compose::job::notice::{Holder, Notice, Report};
 use orc_compose::job::reply::Event;
+use orc_compose::job::request::Origin;
 use orc_compose::plan::outline::Outline;
 use orc_compose::record::Location;
 use orc_compose::state::names;
 use orc_host::Host;
 use orc_terminal::prefix::Prefixes;
 use orc_terminal::progress::{Mode, Progress};
+use orc_terminal::views::describe;
 use orc_terminal::{escape, out, status};
 
 use crate::context::ProjectContext;
@@ -134,9 +136,18 @@ impl Report for Terminal {
     }
 }
 
-fn print(project: &str, notice: &Notice) {
+pub(crate) fn print(project: &str, notice: &Notice) {
     let text = match notice {
-        Notice::Waiting => format!("Waiting for another command on project {project} to finish"),
+        Notice::Waiting(None) => {
+            format!("Waiting for another command on project {project} to finish")
+        }
+        Notice::Waiting(Some(holder)) => format!(
+            "Waiting for another command on project {project} to finish: {}. `orc compose cancel` ends it",
+            describe(holder)
+        ),
+        Notice::Cancelled(holder) => format!("Cancelled {}", describe(holder)),
+        Notice::NothingToCancel => format!("No command is changing project {project}"),
+        Notice::SourceResumed => format!("Resumed the source of project {project}"),
         Notice::CanaryPassed(service) => {
             format!("The canary of {service} has passed: the daemon continues the update")
         }
@@ -218,4 +229,26 @@ fn print(project: &str, notice: &Notice) {
 
 pub(super) fn going_to_remove(names: &[String]) -> String {
     format!("Going to remove {}", escape::line(&names.join(", ")))
+}
+
+fn describe(holder: &Holder) -> String {
+    let mut text = match (holder.origin, holder.command.as_str()) {
+        (Origin::Source, _) => "a run of the project's source".to_owned(),
+        (_, "") => "a command".to_owned(),
+        (_, command) => format!("`{command}`"),
+    };
+    text.extend(
+        holder
+            .user
+            .iter()
+            .filter(|_| holder.origin == Origin::Person)
+            .map(|user| format!(" by {user}")),
+    );
+    text.extend((holder.since != Time::EPOCH).then(|| {
+        format!(
+            ", started {}",
+            describe::ago(holder.since, SystemClock.now())
+        )
+    }));
+    text
 }

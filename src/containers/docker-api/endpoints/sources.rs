@@ -44,6 +44,12 @@ endpoints! {
     POST "/orc/v1/sources/{}/pause" (Admin, Empty)
     fn pause([checked_name] project: &Name, [required text "command"] command: &str) -> () as empty;
 
+    POST "/orc/v1/sources/{}/resume" (Admin, Empty)
+    fn resume([checked_name] project: &Name) -> bool as json;
+
+    POST "/orc/v1/sources/{}/cancel" (Admin, Empty)
+    fn cancel([checked_name] project: &Name, [required text "command"] command: &str) -> () as empty;
+
     POST "/orc/v1/sources/{}/poll" (Admin, Empty)
     fn poll([checked_name] project: &Name) -> () as empty;
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use orc_base::Result;
 use orc_compose::model::Project;
 use orc_compose::record::definition::describe;
+use orc_compose::record::judge::Evidence;
 use orc_compose::record::{Running, untrusted};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::{Observed, observe};
@@ -42,7 +43,12 @@ pub(crate) async fn definition(
     let mut derive = || -> Result<_> {
         let mut named = Project::default();
         named.name.clone_from(name);
-        record.reconcile(&named, &running, &observed, daemon.clock.now())?;
+        let evidence = Evidence {
+            running: &running,
+            routes: &Default::default(),
+            now: daemon.clock.now(),
+        };
+        record.reconcile(&named, evidence, &observed)?;
         // Only a Windows client can interpret its paths.
         let Some(release) = record
             .current(&running)?

@@ -6,6 +6,7 @@ use orc_base::{Error, Result};
 use orc_compose::job::notice::Report;
 use orc_compose::load::files::member_override;
 use orc_compose::plan::{Plan, Recreate, Up};
+use orc_compose::record::judge::Trial;
 use orc_compose::record::{Outcome, Record, Revision, Running};
 use orc_compose::state::task_containers;
 use orc_docker_api::sources::is_in_checkout;
@@ -15,6 +16,7 @@ use crate::files::manifest;
 use crate::record;
 use crate::release::failed_update::Undo;
 use crate::release::state::RecordedState;
+use crate::release::verdict;
 
 /// The command's plan has succeeded. If its job then needs more, the next one must not force anything again.
 #[derive(Clone)]
@@ -48,7 +50,15 @@ impl RecordedState {
         intent: &mut Revision,
     ) -> Result<BTreeSet<String>> {
         intent.user.clone_from(&context.options.user);
-        intent.waited = up.wait;
+        intent.is_watched = false;
+        for (name, recorded) in &mut intent.services {
+            let was_up = up.were_up.contains(name)
+                || self.running.services.get(name).is_some_and(|old| old.is_up);
+            let previous = (was_up, self.record.completed.contains(name));
+            recorded.trial = context.project.service(name).and_then(|service| {
+                Trial::new(context.project, service, previous, context.world.now())
+            });
+        }
 
         intent.author = context
             .world
@@ -129,8 +139,11 @@ impl RecordedState {
                 .revisions
                 .last()
                 .is_some_and(|latest| is_in_checkout(&latest.working_dir));
-        let before = self.running.clone();
-        // A revision that failed on its certificate or did not settle can succeed without starting anything. One that lacks a hook cannot.
+        let (before, earlier) = (
+            self.running.clone(),
+            up.awaits_verdict.then(|| self.clone()),
+        );
+        // A revision that failed on its certificate or its backup settings can succeed without starting anything. One that lacks a hook cannot.
         let services = || context.project.services.values();
         if (context.is_from_source() || services().any(|service| service.route.is_some()))
             && services().all(|service| service.post_start.is_empty())
@@ -153,24 +166,9 @@ impl RecordedState {
                 staying.services.remove(name);
             }
             self.record.begin(&intent, &deployed, &staying)?;
-            let settles = context.is_from_source() && verb != "rollback";
-            self.record
-                .mark_incomplete(plan.has_interim_specs || settles);
+            self.record.mark_incomplete(plan.has_interim_specs);
             self.save(context).await;
-            let mut outcome = context.execute_for_outcome(plan, verb).await;
-            if settles && outcome.result.is_ok() {
-                // An interrupted attempt may have created the containers.
-                let attempts = self
-                    .record
-                    .revisions
-                    .iter()
-                    .rev()
-                    .take_while(|revision| !revision.outcome.is_good());
-                let began = attempts.last().unwrap_or(&intent).time;
-                let was_up = |name: &str| before.services.get(name).is_some_and(|old| old.is_up);
-                outcome.result =
-                    Box::pin(crate::release::crash_loops::settle(context, began, was_up)).await;
-            }
+            let outcome = context.execute_for_outcome(plan, verb).await;
             if let Err(failure) = outcome.result {
                 self.record.mark_incomplete(outcome.misses_hooks);
                 return Err(Box::pin(self.fail(
@@ -187,6 +185,28 @@ impl RecordedState {
                 return Ok(());
             }
             crate::data::paths::identify(context, &mut self.record.data, &deployed).await;
+        }
+        self.record.carry_trials(
+            &mut intent,
+            &deployed,
+            (&before, &self.running),
+            context.world.now(),
+        );
+        intent.is_watched = up.start && !up.awaits_verdict && intent.on_trial_since().is_some();
+        if let Some(mut earlier) = earlier
+            && let Err(failure) = context
+                .turn
+                .expiry
+                .cancel_on_expiry(Box::pin(verdict::wait(context, &intent)))
+                .await?
+        {
+            // With the trials as they have begun.
+            self.record
+                .revisions
+                .pop_if(|latest| latest.outcome == Outcome::Unfinished);
+            self.record.begin(&intent, &deployed, &self.running)?;
+            earlier.take_record(self);
+            return Err(Box::pin(earlier.fail(context, plan, &deployed, &[], failure)).await);
         }
         self.record.environment = environment;
         self.find_images(context, &deployed).await;

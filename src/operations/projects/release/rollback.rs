@@ -1,6 +1,6 @@
 //! Restores a project or single services from the revision history.
 
-use orc_base::{Context as _, Error, Result};
+use orc_base::{Error, Result};
 use orc_compose::job::notice::Report;
 use orc_compose::job::reply::Reply;
 use orc_compose::job::request::Replay;
@@ -11,14 +11,59 @@ use orc_docker_api::sources::is_in_checkout;
 use crate::context::ProjectContext;
 use crate::data::journal;
 use crate::protection::settings;
-use crate::release::replay;
+use crate::release::failed_update::Undo;
 use crate::release::revision::Released;
 use crate::release::state::RecordedState;
+use crate::release::{replay, up};
 use crate::{push, routes};
 
+/// A revision that was replaced before its trial had ended may fail only now. A rollback then goes on to the one before.
 pub(crate) async fn replay(context: &ProjectContext<'_>, which: Replay, up: Up) -> Result<Reply> {
     context.lock().await?;
-    let mut state = RecordedState::open(context, context.observe().await?).await?;
+    let open = async || RecordedState::open(context, context.observe().await?).await;
+    let (mut state, up) = (
+        open().await?,
+        Up {
+            awaits_verdict: up.wait,
+            ..up
+        },
+    );
+    loop {
+        let error = match Box::pin(replay_one(context, state, which.clone(), up.clone())).await {
+            Err(error)
+                if matches!(which, Replay::Rollback(None))
+                    && context.world.job.check_inputs().is_ok() =>
+            {
+                error
+            }
+            result => return result,
+        };
+        let (Some(Chosen(tried)), Ok(after)) = (context.turn.stage(), open().await) else {
+            return Err(error);
+        };
+        let has_failed = after
+            .record
+            .find(tried)
+            .is_ok_and(|tried| !tried.outcome.is_good());
+        match after.record.rollback_target() {
+            Ok(next) if has_failed && next.number < tried => {
+                context.turn.set_stage(Some(Chosen(next.number)));
+            }
+            _ => return Err(error),
+        }
+        context.warn(&format!("revision {tried} does not work either: {error}"));
+        context.turn.set_stage(None::<Undo>);
+        state = after;
+        state.save(context).await;
+    }
+}
+
+async fn replay_one(
+    context: &ProjectContext<'_>,
+    mut state: RecordedState,
+    which: Replay,
+    up: Up,
+) -> Result<Reply> {
     let mut revision = choose(context, &which, &state).await?;
     // Only a project's source has the secrets of its commits.
     if is_in_checkout(&revision.working_dir) && push::source(context).await?.is_some() {
@@ -96,7 +141,6 @@ async fn choose(
                     revision.outcome.as_str()
                 ));
             }
-            push::pause(context, "rollback").await?;
             revision
         }
         Replay::Redeploy => {
@@ -220,9 +264,10 @@ async fn deploy(
     {
         intent.services.entry(name).or_insert(service);
     }
+    let began = context.world.now();
     let intent = Revision {
-        time: context.world.now(),
-        by,
+        time: began,
+        by: by.clone(),
         repeats: false,
         incomplete: false,
         ..intent
@@ -233,15 +278,23 @@ async fn deploy(
         settings::ask_for_files(context).await;
     }
 
+    if verb == "rollback" {
+        // A rollback that is refused leaves the source as it is.
+        let _ = context.need_images(&plan, verb);
+        context.world.job.check_inputs()?;
+        push::pause(context, verb).await?;
+    }
     state.execute(context, &up, &plan, intent, verb).await?;
     context.finish(&goal).await?;
     if has_definition {
         settings::after_rollback(context, was_down).await?;
     }
-    if up.wait && !context.options.dry_run {
-        routes::check_certificates(context)
-            .await
-            .context(|| format!("revision {} runs again", revision.number))?;
+    if up.wait
+        && !context.options.dry_run
+        && let Err(error) = routes::check_certificates(context).await
+    {
+        let error = error.within(format!("revision {} runs again", revision.number));
+        return Err(Box::pin(up::fail_late(context, &up, &by, began, error)).await);
     }
     Ok(())
 }

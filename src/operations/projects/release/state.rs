@@ -4,12 +4,14 @@ use orc_base::Result;
 use orc_compose::job::notice::Report;
 use orc_compose::plan::Down;
 use orc_compose::record::data::{DataMount, DataSource};
+use orc_compose::record::judge::Evidence;
 use orc_compose::record::{Location, Record, Running};
 use orc_compose::state::observe::Observed;
 
 use crate::context::ProjectContext;
 use crate::data::inventory;
 use crate::record;
+use crate::release::verdict;
 
 /// A project's record, reconciled with what runs. Only the holder of the project's lock may save it.
 #[derive(Clone)]
@@ -40,9 +42,15 @@ impl RecordedState {
             .as_ref()
             .map(|tenant| tenant.user.clone());
         this.stored.tenant.clone_from(&this.record.tenant);
-        if let Err(error) =
-            this.record
-                .reconcile(context.project, &this.running, &this.observed, now)
+        let routes = &verdict::routes(context, this.record.revisions.last()).await;
+        let evidence = Evidence {
+            running: &this.running,
+            routes,
+            now,
+        };
+        if let Err(error) = this
+            .record
+            .reconcile(context.project, evidence, &this.observed)
         {
             context.warn(&format!(
                 "the current state is not saved for rollback: {error}"
@@ -95,6 +103,11 @@ impl RecordedState {
                 "this revision was not saved for rollback: {error}"
             ));
         }
+    }
+
+    /// Keeps what ran, and takes the record of a `later` state.
+    pub(super) fn take_record(&mut self, later: Self) {
+        (self.record, self.stored) = (later.record, later.stored);
     }
 
     /// After images have arrived.

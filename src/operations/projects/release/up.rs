@@ -6,7 +6,7 @@ use orc_base::{Error, Result, Time};
 use orc_compose::job::notice::Report;
 use orc_compose::job::reply::Reply;
 use orc_compose::plan::{BuildPolicy, Goal, PullPolicy, Recreate, Up};
-use orc_compose::record::{Outcome, Revision};
+use orc_compose::record::Revision;
 use orc_compose::state::observe::Observed;
 use orc_host::journal::Entry;
 
@@ -14,10 +14,10 @@ use crate::context::ProjectContext;
 use crate::data::journal;
 use crate::protection::settings::{self, Protection};
 use crate::protection::standby::Standbys;
-use crate::release::crash_loops;
 use crate::release::revision::{amend, check_member, mark_failed};
 use crate::release::state::RecordedState;
-use crate::routes;
+use crate::release::{crash_loops, verdict};
+use crate::{record, routes};
 
 /// `up` without attaching. The caller holds the project's lock.
 pub(crate) async fn run(
@@ -86,13 +86,14 @@ pub(crate) async fn start_attached(context: &ProjectContext<'_>, up: Up) -> Resu
     context.turn.unlock();
     context.execute(&plan, "up").await?;
     crate::target::host::report_blocked_ports(context).await;
-    let is_created = |latest: &Revision| latest.outcome == Outcome::Created;
-    let number = amend(context, is_created, |latest| {
-        latest.outcome = Outcome::Succeeded;
-    })
-    .await;
+    if let Err(error) = verdict::store(context).await {
+        context.warn(&format!(
+            "the status of the revision was not saved: {error}"
+        ));
+    }
+    context.turn.unlock();
     routes::report(context, false).await;
-    Ok(Reply::Revision(number))
+    Ok(Reply::Done)
 }
 
 /// Reports the project's addresses. With `--wait`, a certificate that clients reject fails the release, which stays.
@@ -108,16 +109,26 @@ pub(crate) async fn conclude(
         && !context.options.dry_run
         && let Err(error) = routes::check_certificates(context).await
     {
-        let is_own = |latest: &Revision| latest.time >= began && !latest.repeats;
-
-        return Err(match amend(context, is_own, mark_failed).await {
-            Some(_) => error,
-            // Nothing has changed, so a rollback must not undo the release before.
-            None => Box::pin(reject(context, options, "up", error)).await,
-        });
+        return Err(Box::pin(fail_late(context, options, "up", began, error)).await);
     }
     routes::report(context, options.wait).await;
     Ok(())
+}
+
+/// Records a command that has failed after its revision was stored.
+pub(super) async fn fail_late(
+    context: &ProjectContext<'_>,
+    options: &Up,
+    by: &str,
+    began: Time,
+    error: Error,
+) -> Error {
+    let is_own = |latest: &Revision| latest.time >= began && (!latest.repeats || options.rollback);
+    match amend(context, is_own, mark_failed).await {
+        Some(_) => error,
+        // Nothing has changed, so a rollback must not undo the release before.
+        None => reject(context, options, by, error).await,
+    }
 }
 
 /// Records a command that has failed without changing anything.
@@ -129,6 +140,23 @@ async fn reject(context: &ProjectContext<'_>, options: &Up, verb: &str, error: E
         Ok(state) => state.reject(context, options, verb, error).await,
         Err(_) => error,
     }
+}
+
+/// Like [`reject`], for a project that has only its name. The files are those of the latest revision.
+pub(crate) async fn reject_files(context: &ProjectContext<'_>) -> Result<()> {
+    if let Some(latest) = record::read(context).await?.revisions.pop() {
+        let mut project = context.project.clone();
+        (project.working_dir, project.files) = (latest.working_dir, latest.files);
+        context.lock().await?;
+        reject(
+            &context.with_project(&project),
+            &Up::default(),
+            "up",
+            Error::invalid("its files do not load"),
+        )
+        .await;
+    }
+    Ok(())
 }
 
 /// Deploys the project. The caller holds its lock. Only `up` also applies the project's backup and standby settings.

@@ -7,6 +7,7 @@ use orc_compose::job::notice::{Notice, Report};
 use orc_compose::job::reply::Deployment;
 use orc_compose::plan::{Down, Goal, Remove, Restart, Start};
 use orc_compose::record::Location;
+use orc_docker_api::sources;
 
 use crate::context::ProjectContext;
 use crate::data::{journal, paths, writers};
@@ -41,12 +42,30 @@ pub(crate) async fn change_state(
     if started.is_some() {
         Box::pin(writers::check_start(context, &observed, &plan)).await?;
     }
+    if matches!(goal, Goal::Stop(_)) {
+        pause_source(context, sources::STOP).await;
+    }
     context.execute(&plan, verb).await?;
     context.finish(goal).await?;
+    if started.is_some()
+        && let Err(error) = push::resume(context).await
+    {
+        context.warn(&format!(
+            "the project's source may still be paused: {error}"
+        ));
+    }
     if plan.is_empty() && matches!(goal, Goal::Kill(_)) {
         context.notice(Notice::NothingToKill);
     }
     Ok(())
+}
+
+async fn pause_source(context: &ProjectContext<'_>, command: &str) {
+    if let Err(error) = push::pause(context, command).await {
+        context.warn(&format!(
+            "the next commit may start the project again: {error}"
+        ));
+    }
 }
 
 /// `rm`.
@@ -108,13 +127,7 @@ pub(crate) async fn down(context: &ProjectContext<'_>, options: Down) -> Result<
     let context = &target_of_down(context, &options).await?;
     context.lock().await?;
     let named = &options.services;
-    if named.is_empty()
-        && let Err(error) = push::pause(context, "down").await
-    {
-        context.warn(&format!(
-            "the next commit may start the project again: {error}"
-        ));
-    }
+    pause_source(context, "down").await;
     let observed = context.observe().await?;
     // Only the services know where their data is. But nothing must keep the user from removing them.
     let remembered = async {
