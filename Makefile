@@ -9,7 +9,7 @@ BUILD_PACKAGES = gcc libc6-dev
 DEMO_PACKAGES = $(BUILD_PACKAGES) busybox-static mmdebstrap curl
 # libFuzzer is C++.
 FUZZ_PACKAGES = $(BUILD_PACKAGES) g++
-TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git iproute2 iptables nftables openssl python3 python3-kubernetes skopeo strace ufw tinyproxy-bin
+TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git git-lfs iproute2 iptables nftables openssl python3 python3-kubernetes skopeo strace ufw tinyproxy-bin
 # Backups of volumes are compared by these.
 TEST_PACKAGES += acl attr restic
 # The completion scripts and man pages are tested in the real programs.

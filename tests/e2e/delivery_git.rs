@@ -14,6 +14,17 @@ fn pushes_are_released_on_a_cluster() {
 }
 
 #[test]
+fn a_commit_arrives_whole_and_works_on_a_host() {
+    host("source_files");
+}
+
+#[test]
+#[ignore = "slow: run `make guides`"]
+fn a_commit_arrives_whole_and_works_on_a_cluster() {
+    cluster("source_files");
+}
+
+#[test]
 #[ignore = "slow: run `make guides`"]
 fn bad_commits_and_webhooks_on_a_host() {
     host("source_faults");

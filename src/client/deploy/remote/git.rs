@@ -12,17 +12,21 @@ use std::time::Duration;
 use orc_base::{Context, Error, Kind, Result, units};
 use orc_compose::load::files::COMPOSE_FILES;
 use orc_compose::load::remote::{Address, Fetched, Repository};
+use orc_docker_api::sources::HOST_VARIABLE;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
+use tokio::sync::Notify;
 
 use crate::remote::cache::Cache;
 
 /// The time allowed for one git command.
 const GIT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// How long a server may send nothing.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the size of a running fetch is checked.
 const SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The limit on both the fetched packs and the total size of a commit's files.
-const MAX_BYTES: u64 = 1 << 30;
+pub(crate) const MAX_BYTES: u64 = 1 << 30;
 const MAX_FILES: usize = 100_000;
 /// How far back on each branch a commit is looked for, if the server does not send it alone.
 const SEARCH_DEPTH: &str = "--depth=500";
@@ -67,31 +71,8 @@ pub(crate) async fn fetch_commit(
         return Ok((resolved.object, root));
     }
     let staging = cache.staging_dir()?;
-    check_out(staging.path(), &repository.url, &resolved).await?;
+    check_out(staging.path(), repository, &resolved).await?;
     Ok((resolved.object, cache.commit(&staging, &version)?))
-}
-
-/// Writes the files of a cached commit to `tree`, without `.git`.
-pub(crate) async fn export(cached: &Path, tree: &Path) -> Result<()> {
-    let prefix = format!("--prefix={}/", tree.display());
-    git(
-        cached,
-        &["--git-dir=.git", "checkout-index", "--all", &prefix],
-        None,
-    )
-    .await?;
-    let missing = git(
-        cached,
-        &["ls-files", ":(attr:filter=lfs)", ".gitmodules"],
-        None,
-    )
-    .await?;
-    if let Some(file) = missing.lines().next() {
-        orc_terminal::out::warning(&format!(
-            "submodules and Git LFS files are not fetched, and the commit has {file}"
-        ));
-    }
-    Ok(())
 }
 
 struct ResolvedRef {
@@ -111,7 +92,7 @@ async fn resolve(repository: &Repository) -> Result<ResolvedRef> {
         });
     }
     let args = ["ls-remote", "--exit-code", "--", &repository.url, requested];
-    let listed = git(Path::new("/"), &args, None).await;
+    let listed = git(Path::new("/"), &args, Some(repository)).await;
     let listed = listed.map_err(|error| match error.kind() {
         Kind::NotFound => Error::not_found(format!(
             "the repository has no branch or tag `{requested}`; to select a commit, use its full hash"
@@ -155,19 +136,19 @@ fn is_object_id(text: &str) -> bool {
     matches!(text.len(), 40 | 64) && digits
 }
 
-async fn check_out(tree: &Path, url: &str, resolved: &ResolvedRef) -> Result<()> {
+async fn check_out(tree: &Path, repository: &Repository, resolved: &ResolvedRef) -> Result<()> {
     git(tree, &["init", "--quiet", "--template="], None).await?;
     let fetch = async |depth: &str, name: &str| {
-        let flags = ["--quiet", depth, "--no-tags", "--no-recurse-submodules"];
-        let args = [&["fetch"], &flags[..], &["--", url, name]].concat();
-        git(tree, &args, Some(tree)).await
+        let flags = ["--progress", depth, "--no-tags", "--no-recurse-submodules"];
+        let args = [&["fetch"], &flags[..], &["--", &repository.url, name]].concat();
+        git(tree, &args, Some(repository)).await
     };
     let verify =
         async |name: &str| git(tree, &["rev-parse", "--verify", "--quiet", name], None).await;
     let object = resolved.object.as_str();
     match fetch("--depth=1", &resolved.name).await {
         // Without protocol version 2, which many SSH servers lack, only the tip of a ref can be requested.
-        Err(error) if resolved.name == object => {
+        Err(error) if resolved.name == object && error.kind() != Kind::Timeout => {
             let search = async {
                 fetch(SEARCH_DEPTH, "+refs/heads/*:refs/remotes/origin/*").await?;
                 verify(&format!("{object}^{{commit}}")).await
@@ -241,9 +222,13 @@ fn compose_file(root: &Path, path: Option<&str>) -> Result<PathBuf> {
         })
 }
 
-/// Runs git and returns its stdout. Fails if the packs of the repository at `size_limited` exceed `MAX_BYTES`
-/// while it runs.
-async fn git(directory: &Path, args: &[&str], size_limited: Option<&Path>) -> Result<String> {
+/// Runs git and returns its stdout. A command that talks to a `remote` fails if that stalls, or if the packs in
+/// `directory` exceed `MAX_BYTES`.
+pub(crate) async fn git(
+    directory: &Path,
+    args: &[&str],
+    remote: Option<&Repository>,
+) -> Result<String> {
     let mut command = Command::new("git");
     command
         .args(["-c", "core.hooksPath=/dev/null"])
@@ -252,6 +237,7 @@ async fn git(directory: &Path, args: &[&str], size_limited: Option<&Path>) -> Re
         .current_dir(directory)
         .env("GIT_ALLOW_PROTOCOL", "https:http:ssh:git")
         .env("GIT_LFS_SKIP_SMUDGE", "1")
+        .env("GIT_LFS_FORCE_PROGRESS", "1")
         .env("LC_ALL", "C")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -264,7 +250,10 @@ async fn git(directory: &Path, args: &[&str], size_limited: Option<&Path>) -> Re
     if !set("GIT_TERMINAL_PROMPT") {
         command.env("GIT_TERMINAL_PROMPT", "0");
     }
-    if !set("GIT_SSH") && !set("GIT_SSH_COMMAND") {
+    let is_foreign = |own: String| remote.is_some_and(|remote| remote.host() != own);
+    if !set("GIT_SSH") && !set("GIT_SSH_COMMAND")
+        || std::env::var(HOST_VARIABLE).is_ok_and(is_foreign)
+    {
         command.env(
             "GIT_SSH_COMMAND",
             "ssh -o ControlMaster=no -o BatchMode=yes",
@@ -277,13 +266,23 @@ async fn git(directory: &Path, args: &[&str], size_limited: Option<&Path>) -> Re
         _ => Error::from(error).within("start git"),
     })?;
     let (out, err) = (child.stdout.take(), child.stderr.take());
+    let progress = Notify::new();
+    let stalled = async {
+        while tokio::time::timeout(STALL_TIMEOUT, progress.notified())
+            .await
+            .is_ok()
+        {}
+    };
     let run = async {
-        let (out, err) = tokio::join!(read(out, MAX_OUTPUT_BYTES), read(err, MAX_OUTPUT_BYTES));
+        let (out, err) = tokio::join!(read(out, &progress), read(err, &progress));
         Ok::<_, Error>((out?, err?, child.wait().await?))
     };
     let (out, err, status) = tokio::select! {
         result = run => result?,
-        error = wait_for_size_limit(size_limited) => return Err(error),
+        error = wait_for_size_limit(directory), if remote.is_some() => return Err(error),
+        () = stalled, if remote.is_some() => {
+            return Err(Error::timeout(format!("the Git server has sent nothing for {}s", STALL_TIMEOUT.as_secs())));
+        }
         () = tokio::time::sleep(GIT_TIMEOUT) => {
             return Err(Error::timeout(format!("git timed out after {}s", GIT_TIMEOUT.as_secs())));
         }
@@ -291,12 +290,11 @@ async fn git(directory: &Path, args: &[&str], size_limited: Option<&Path>) -> Re
     if status.success() {
         return Ok(out);
     }
-    let args: String = err
-        .trim()
-        .replace('\n', "; ")
-        .chars()
-        .take(MAX_ERROR_CHARS)
-        .collect();
+    let is_progress = |line: &&str| {
+        line.contains('\r') || line.contains(", done.") || line.starts_with("remote: Total ")
+    };
+    let lines = Vec::from_iter(err.trim().lines().filter(|line| !is_progress(line)));
+    let args: String = lines.join("; ").chars().take(MAX_ERROR_CHARS).collect();
     let kind = match (status.code(), args.is_empty()) {
         // How `ls-remote --exit-code` reports that no ref matches.
         (Some(2), true) => Kind::NotFound,
@@ -305,24 +303,23 @@ async fn git(directory: &Path, args: &[&str], size_limited: Option<&Path>) -> Re
     Err(Error::new(kind, format!("git: {args}")))
 }
 
-async fn read(pipe: Option<impl AsyncRead + Unpin>, limit: u64) -> Result<String> {
+async fn read(pipe: Option<impl AsyncRead + Unpin>, progress: &Notify) -> Result<String> {
     let mut bytes = Vec::new();
-    if let Some(pipe) = pipe {
-        pipe.take(limit + 1).read_to_end(&mut bytes).await?;
+    if let Some(mut pipe) = pipe {
+        while pipe.read_buf(&mut bytes).await? > 0 {
+            progress.notify_one();
+            if bytes.len() as u64 > MAX_OUTPUT_BYTES {
+                return Err(Error::exhausted(format!(
+                    "git output exceeds {MAX_OUTPUT_BYTES} bytes"
+                )));
+            }
+        }
     }
-    match bytes.len() as u64 > limit {
-        true => Err(Error::exhausted(format!(
-            "git output exceeds {limit} bytes"
-        ))),
-        false => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Completes when the packs of `size_limited` exceed `MAX_BYTES`. Never completes for `None`.
-async fn wait_for_size_limit(size_limited: Option<&Path>) -> Error {
-    let Some(tree) = size_limited else {
-        return std::future::pending().await;
-    };
+/// Completes when the packs of `tree` exceed `MAX_BYTES`.
+async fn wait_for_size_limit(tree: &Path) -> Error {
     let packs = tree.join(".git/objects/pack");
     loop {
         tokio::time::sleep(SIZE_CHECK_INTERVAL).await;

@@ -99,6 +99,18 @@ impl<'a> Checkout<'a> {
         }
     }
 
+    /// Fails for a repository on another host, unless that is granted.
+    pub(super) fn allowed(&self, other: Repository) -> Result<Repository> {
+        let grant = format!("git={}", other.host());
+        if other.host() == self.repository.host() || self.is_granted(&grant) {
+            return Ok(other);
+        }
+        Err(Error::denied(format!(
+            "another host needs `{}`",
+            allow_flags([&grant])
+        )))
+    }
+
     /// Makes room for another commit.
     pub fn clear(&self) -> Result<()> {
         fs::remove_dir_all(&self.root)?;

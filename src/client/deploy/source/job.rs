@@ -8,7 +8,6 @@ use orc_compose::load::UNSET_VARIABLE;
 use orc_compose::model::Project;
 use orc_compose::record::Location;
 use orc_docker_api::sources::{Action, Job, REPORT_FILE, Report, Run, Status, Step};
-use orc_notation::git::Repository;
 use orc_terminal::out;
 
 use crate::connection::Connection;
@@ -18,6 +17,7 @@ use crate::remote::cache::Cache;
 use crate::remote::git;
 use crate::select;
 use crate::source::checkout::Checkout;
+use crate::source::export::export;
 use crate::source::release::{Release, check_environment};
 
 /// A force push can take a commit away, which a rollback still needs for its secrets.
@@ -70,19 +70,6 @@ async fn fetch(checkout: &Checkout<'_>, cache: &Cache) -> Result<Report> {
     })
 }
 
-async fn switch(checkout: &Checkout<'_>, cache: &Cache, commit: &str) -> Result<()> {
-    let repository = Repository {
-        reference: Some(commit.to_owned()),
-        ..checkout.repository.clone()
-    };
-    let (_, cached) = git::fetch_commit(cache, &repository).await?;
-    checkout.clear()?;
-    // After a power loss, the copy may be damaged.
-    git::export(&cached, &checkout.tree)
-        .await
-        .inspect_err(|_| _ = fs::remove_dir_all(&cached))
-}
-
 async fn probe(
     connection: &dyn Connection,
     options: RunOptions,
@@ -91,7 +78,7 @@ async fn probe(
 ) -> Result<Report> {
     let fetched = fetch(checkout, cache).await?;
     let commit = fetched.commit.as_deref().unwrap_or_default();
-    switch(checkout, cache, commit).await?;
+    export(checkout, cache, commit).await?;
     let mut loaded = checkout.load(commit, false)?;
     loaded
         .warnings
@@ -163,7 +150,7 @@ async fn release(
             "was not deployed, because the source was paused".into(),
         ));
     }
-    let switch = async |commit: &str| switch(checkout, cache, commit).await;
+    let switch = async |commit: &str| export(checkout, cache, commit).await;
     Release {
         context: &context,
         checkout,

@@ -6,6 +6,7 @@
 pub mod checkout;
 pub mod control;
 mod digest;
+mod export;
 mod hazards;
 pub mod job;
 pub mod release;
