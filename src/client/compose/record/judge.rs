@@ -24,7 +24,7 @@ pub const SETTLE_TIME: Duration = Duration::from_secs(5);
 const CRASH_TIME: Duration = Duration::from_secs(30);
 /// Also how long a service without a health check may take to listen, and how long a job is awaited.
 pub const TRIAL_TIME: Duration = Duration::from_mins(1);
-/// Nobody waits for a verdict for longer, as on a health check with a long start period.
+/// An alert waits no longer for a verdict, whose daemon may have stopped.
 pub const VERDICT_TIME: Duration = Duration::from_mins(2);
 /// What runs for longer is no job.
 pub const JOB_TIME: Duration = Duration::from_mins(30);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_compose::converge::diagnosis::Diagnosis;
-use orc_compose::record::judge::{Evidence, RouteFaults, SETTLE_TIME, Standing, VERDICT_TIME};
+use orc_compose::record::judge::{Evidence, JOB_TIME, RouteFaults, SETTLE_TIME, Standing};
 use orc_compose::record::{Location, Outcome, Record, Revision, Running};
 use orc_compose::state::target::optional;
 use orc_compose::state::task_containers;
@@ -56,7 +56,7 @@ pub(super) async fn wait(context: &ProjectContext<'_>, revision: &Revision) -> R
     let Some(since) = revision.on_trial_since() else {
         return Ok(());
     };
-    let deadline = Instant::now() + VERDICT_TIME;
+    let deadline = Instant::now() + JOB_TIME;
     sleep(SETTLE_TIME.saturating_sub(context.world.now().since(since))).await;
     loop {
         let (running, routes) = (
@@ -71,7 +71,12 @@ pub(super) async fn wait(context: &ProjectContext<'_>, revision: &Revision) -> R
         if !verdict.standing.is_decided() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
             continue;
-        } else if verdict.standing > Standing::Failing {
+        } else if verdict.standing == Standing::Pending {
+            return Err(Error::timeout(format!(
+                "the services are still not ready after {}: see `orc why`",
+                orc_base::units::format_duration(JOB_TIME)
+            )));
+        } else if verdict.standing > Standing::Pending {
             return Ok(());
         }
         let mut replicas = running
