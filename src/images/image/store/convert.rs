@@ -13,6 +13,7 @@ use orc_archive::stream::StreamMonitor;
 use orc_base::{Context, Error, Result, Time};
 use orc_host::system::Pressure;
 use orc_notation::digest::Digest;
+use rustix::fs::StatVfs;
 
 use crate::store::{Store, layer_mounts};
 
@@ -24,15 +25,39 @@ const HEADROOM_IN_USE: u64 = 5;
 /// Lists the IDs of the images that containers have mounted, each with the time of the mount.
 type Users<'a> = &'a dyn Fn() -> Vec<(Digest, Time)>;
 
+/// What a conversion leaves free on the disk.
+#[derive(Default)]
+pub(super) struct Reserve {
+    pub(super) bytes: u64,
+    pub(super) inodes: u64,
+}
+
+/// The flag tells whether the layer is in use.
+type ReserveOf = fn(&StatVfs, bool) -> Reserve;
+
+impl Reserve {
+    fn of_disk(disk: &StatVfs, is_used: bool) -> Self {
+        let headroom = if is_used { HEADROOM_IN_USE } else { HEADROOM };
+        Self {
+            bytes: headroom * Pressure::min_disk_bytes(disk.f_blocks * disk.f_frsize),
+            inodes: disk.f_files / 10,
+        }
+    }
+}
+
 impl Store {
     /// Advances every conversion, and returns whether all are complete. A layer that fails stays usable.
     pub fn convert_layers(&self, users: Users<'_>) -> Result<bool> {
+        self.convert_leaving(users, Reserve::of_disk)
+    }
+
+    pub(super) fn convert_leaving(&self, users: Users<'_>, reserve: ReserveOf) -> Result<bool> {
         let mut errors = Vec::new();
         let mut used = self.layers_used_as_images(users);
         for diff_id in self.unconverted_layers()? {
             let mut convert = || {
                 if self.layers().is_image(&diff_id) {
-                    self.unpack_beside_image(&diff_id, used.contains(&diff_id))?;
+                    self.unpack_beside_image(&diff_id, used.contains(&diff_id), reserve)?;
                     used = self.layers_used_as_images(users);
                 }
                 // A build keeps the paths of layers until its ingest ends. The lock also excludes a sweep.
@@ -104,7 +129,12 @@ impl Store {
         layers.collect()
     }
 
-    fn unpack_beside_image(&self, diff_id: &Digest, is_used: bool) -> Result<()> {
+    fn unpack_beside_image(
+        &self,
+        diff_id: &Digest,
+        is_used: bool,
+        reserve: ReserveOf,
+    ) -> Result<()> {
         let is_used = is_used || self.0.ingests.lock().running > 0;
         let ingest = self.begin_ingest();
         ingest.mark_finished();
@@ -126,7 +156,7 @@ impl Store {
             let keys = Vec::from_iter(entries.into_iter().map(|entry| entry.record.key));
             return self.cache_remove(&keys).map(drop);
         };
-        self.check_space(diff_id, if is_used { HEADROOM_IN_USE } else { HEADROOM })?;
+        self.check_space(diff_id, is_used, reserve)?;
         let (layers, source) = (
             self.layers(),
             BufReader::new(self.content().open_blob(blob)?),
@@ -139,20 +169,18 @@ impl Store {
         Ok(())
     }
 
-    fn check_space(&self, diff_id: &Digest, headroom: u64) -> Result<()> {
+    fn check_space(&self, diff_id: &Digest, is_used: bool, reserve: ReserveOf) -> Result<()> {
         let image = std::fs::File::open(self.layers().image_path(diff_id))?;
         let (disk, inodes) = (
             rustix::fs::fstatvfs(&image)?,
             layer_mounts::inode_count(&image)?,
         );
+        let reserve = reserve(&disk, is_used);
         // Each file wastes up to a block. ZFS reports its record size, but stores small files in less.
         let bytes = inodes
             .saturating_mul(disk.f_frsize.min(4096))
-            .saturating_add(
-                image.metadata()?.len()
-                    + headroom * Pressure::min_disk_bytes(disk.f_blocks * disk.f_frsize),
-            );
-        let inodes = inodes.saturating_add(disk.f_files / 10);
+            .saturating_add(image.metadata()?.len() + reserve.bytes);
+        let inodes = inodes.saturating_add(reserve.inodes);
         // Btrfs has no limit on inodes, and reports none.
         if disk.f_bavail * disk.f_frsize < bytes || disk.f_files > 0 && disk.f_favail < inodes {
             return Err(Error::exhausted(format!(

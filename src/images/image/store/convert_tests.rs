@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use orc_base::Time;
 
 use super::cache_records::CacheRecord;
+use super::convert::Reserve;
 use super::tests::{Fixture, unused};
 use super::*;
 
@@ -20,6 +21,13 @@ fn add_erofs(fixture: &Fixture, name: &str) -> (Digest, Digest, PathBuf) {
     (id, diff_id, file)
 }
 
+/// Reserves nothing, so that the result does not depend on how full this machine's disk is.
+fn convert(fixture: &Fixture, users: &dyn Fn() -> Vec<(Digest, Time)>) -> Result<bool> {
+    fixture
+        .store
+        .convert_leaving(users, |_, _| Reserve::default())
+}
+
 fn contents(fixture: &Fixture, diff_id: &Digest) -> String {
     std::fs::read_to_string(fixture.store.layers().tree(diff_id).unwrap().join("f")).unwrap()
 }
@@ -33,23 +41,13 @@ fn image_stays_only_for_its_earlier_users() {
         (id.clone(), Time::from_secs(1)),
         (id, Time::from_secs(SystemClock.now().secs() + 3600)),
     );
-    assert!(
-        !fixture
-            .store
-            .convert_layers(&|| vec![later.clone(), earlier.clone()])
-            .unwrap()
-    );
+    assert!(!convert(&fixture, &|| vec![later.clone(), earlier.clone()]).unwrap());
     assert!(file.exists());
     assert!(!idle.exists());
     assert_eq!(contents(&fixture, &diff_id), "used");
 
     let fixture = fixture.restart();
-    assert!(
-        fixture
-            .store
-            .convert_layers(&|| vec![later.clone()])
-            .unwrap()
-    );
+    assert!(convert(&fixture, &|| vec![later.clone()]).unwrap());
     assert!(!file.exists());
     assert_eq!(contents(&fixture, &diff_id), "used");
 }
@@ -59,11 +57,11 @@ fn image_stays_during_a_build_and_can_be_removed_halfway() {
     let fixture = Fixture::new();
     let (.., file) = add_erofs(&fixture, "base");
     let build = fixture.store.begin_ingest();
-    assert!(!fixture.store.convert_layers(&Vec::new).unwrap());
+    assert!(!convert(&fixture, &Vec::new).unwrap());
     assert!(file.exists());
     fixture.store.remove("base", false, &unused).unwrap();
     drop(build);
-    assert!(fixture.store.convert_layers(&Vec::new).unwrap());
+    assert!(convert(&fixture, &Vec::new).unwrap());
     assert_eq!(fixture.counts(), (0, 0, 0));
 }
 
@@ -79,7 +77,7 @@ fn layer_of_only_the_build_cache_is_dropped() {
         .unwrap();
     fixture.store.remove("step", false, &unused).unwrap();
     assert_eq!(fixture.counts(), (0, 1, 0));
-    assert!(fixture.store.convert_layers(&Vec::new).unwrap());
+    assert!(convert(&fixture, &Vec::new).unwrap());
     assert_eq!(fixture.counts(), (0, 0, 0));
 }
 
@@ -93,11 +91,20 @@ fn layer_that_does_not_fit_is_kept_until_it_does() {
     assert_eq!(layer_mounts::inode_count(&file).unwrap(), 12);
     let set_inodes = |count: u64| file.write_all_at(&count.to_le_bytes(), 1040).unwrap();
     set_inodes(1 << 50);
-    let error = fixture.store.convert_layers(&Vec::new).unwrap_err();
+    let error = convert(&fixture, &Vec::new).unwrap_err();
     assert_eq!(error.kind(), Kind::Exhausted);
     assert!(fixture.store.layers().is_image(&diff_id));
     assert!(!small.exists());
     set_inodes(12);
-    assert!(fixture.store.convert_layers(&Vec::new).unwrap());
+    let whole_disk = |disk: &rustix::fs::StatVfs, _| Reserve {
+        bytes: disk.f_blocks * disk.f_frsize,
+        inodes: 0,
+    };
+    let error = fixture
+        .store
+        .convert_leaving(&Vec::new, whole_disk)
+        .unwrap_err();
+    assert_eq!(error.kind(), Kind::Exhausted);
+    assert!(convert(&fixture, &Vec::new).unwrap());
     assert_eq!(contents(&fixture, &diff_id), "large");
 }
