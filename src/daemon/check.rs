@@ -20,7 +20,11 @@ const DAMAGED: &str = "damaged";
 
 /// Path patterns, in which a component may contain `*`, each with the consequence of moving a damaged file
 /// aside. `None` means that the file cannot be spared. The first match applies.
-const FILES: [(&str, Option<&str>); 18] = [
+const FILES: [(&str, Option<&str>); 19] = [
+    (
+        "compose/secrets/*.json",
+        Some("a rollback keeps the deployed value of that secret"),
+    ),
     ("compose/handover/*.json", None),
     (
         "compose/history/*.json",

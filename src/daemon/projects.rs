@@ -1,13 +1,16 @@
 //! What the daemon's jobs need from its process, and what its projects keep in use.
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::{StreamExt, stream};
 use orc_base::{Context, Name, Result, fs};
+use orc_compose::model::Project;
+use orc_compose::model::paths::Answers;
+use orc_compose::record::FileRevision;
 use orc_compose::state::labels::PROJECT;
 use orc_docker_api::projects::Caller;
 use orc_docker_api::storage::Storage;
@@ -47,6 +50,10 @@ impl Platform for Process {
 
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
         self.storage.directory_identity(path).await
+    }
+
+    fn mounted(&self, project: &Project) -> (Answers, BTreeMap<PathBuf, FileRevision>) {
+        orc_deploy::submit::gather::mounted(project)
     }
 
     async fn objects(&self) -> Result<Arc<dyn Objects>> {

@@ -212,6 +212,8 @@ transcripts! {
     commands: host, cluster;
     releases: host, cluster;
     rollback: host, cluster;
+    revisions: host, cluster;
+    protected_data: host;
     failed_releases: host, cluster;
     verdicts: host, cluster;
     jobs: host, cluster;

@@ -30,8 +30,7 @@ use crate::model::resources::{Network, Volume};
 use crate::model::service::{DeployRestart, Service, Ulimit as Limit};
 use crate::model::{Project, Severity, Subject};
 use crate::provider::variables;
-use crate::state::digest;
-use crate::state::labels;
+use crate::state::{digest, labels};
 
 /// The inputs to a container spec that do not come from the service.
 pub(crate) struct ReplicaContext<'a> {
@@ -387,7 +386,7 @@ fn container_labels(
 
 /// Sets each service's `inputs_digest` from the content that its config hash does not cover: secrets, configs
 /// and the seccomp profile.
-pub(crate) fn set_input_digests(project: &mut Project) {
+pub fn set_input_digests(project: &mut Project) {
     let completed: Vec<(String, String)> = project
         .services
         .values()

@@ -145,6 +145,8 @@ pub struct Up {
     pub awaits_verdict: bool,
     /// The services that ran under another engine, and so must keep running.
     pub were_up: BTreeSet<String>,
+    /// A restore has just put the data where the inventory has it, whichever directory the project is in.
+    pub is_restore: bool,
 }
 
 impl Up {
@@ -223,6 +225,7 @@ impl Default for Up {
             swarm_semantics: false,
             awaits_verdict: false,
             were_up: BTreeSet::new(),
+            is_restore: false,
         }
     }
 }

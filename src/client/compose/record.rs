@@ -9,6 +9,7 @@
 //! What runs is the authority. A service is linked to its revision by a [fingerprint](Running), so the next
 //! command also accounts for a client that was killed, a rollback by the cluster, and changes by other tools.
 
+pub mod access;
 pub mod backup;
 pub mod data;
 pub mod definition;
@@ -23,8 +24,11 @@ mod release;
 mod replay;
 mod revision;
 mod running;
+pub mod secrets;
 mod stored;
 pub mod untrusted;
+
+use std::collections::BTreeSet;
 
 use orc_base::Time;
 use serde::{Deserialize, Serialize};
@@ -57,7 +61,13 @@ pub struct Record {
     pub revisions: Vec<Revision>,
     pub data: data::Inventory,
     /// The services that had run to their end when they were last seen.
-    pub completed: std::collections::BTreeSet<String>,
+    pub completed: BTreeSet<String>,
+    /// The IDs of the [values](secrets::Value) that may be stored beside it.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub secrets: BTreeSet<String>,
+    /// The digests of the lasting warnings that a release has shown.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub warned: BTreeSet<String>,
     /// The command gets a revision of its own, even if it changes nothing.
     #[serde(skip)]
     pub keeps_latest: bool,

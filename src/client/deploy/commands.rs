@@ -191,7 +191,7 @@ pub async fn run(
     }
 }
 
-/// Deploys a stored revision again, through the project's source if that has its secrets. Returns its number.
+/// Deploys a stored revision again, through the project's source if that has deployed it. Returns its number.
 pub async fn replay(context: &ProjectContext<'_>, which: Replay, up: Up) -> Result<u64> {
     let reply = context
         .submit(Change::Replay(which.clone(), up.clone()))
@@ -213,7 +213,7 @@ pub async fn finish_replay(
     };
     let (action, scale) = match which {
         Replay::Rollback(_) => (Action::Rollback, None),
-        Replay::Redeploy => (Action::Redeploy, None),
+        Replay::Redeploy | Replay::Failover => (Action::Redeploy, None),
         Replay::Scale(service, replicas) => (Action::Scale, Some((service, replicas))),
     };
     let request = Request {
@@ -246,7 +246,9 @@ pub async fn change_recorded_state(context: &ProjectContext<'_>, change: Change)
         .filter(|revision| revision.author.is_none())
     {
         Some(revision) => {
-            &whole_project(&revision.definition(&context.project.name, &options::environment())?)
+            let mut recorded = revision.definition(&context.project.name)?;
+            recorded.environment = options::environment();
+            &whole_project(&recorded)
         }
         None => context.project,
     };

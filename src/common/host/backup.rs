@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use orc_base::Result;
 use serde::{Deserialize, Serialize};
 
-pub use crate::backup::deployment::{Backup, Deployment, Series, Verification};
+pub use crate::backup::deployment::{Backup, Deployment, Restored, Series, Verification};
 pub use crate::backup::manifest::{
     Hook, Item, ItemKind, Manifest, ProjectDefinition, ProjectFile, ProjectPath, Scope,
 };

@@ -287,6 +287,9 @@ pub struct PublishedPort {
     pub host_port: u16,
 }
 
+/// The driver option that, if `false`, leaves a network no way out. Unlike `internal`, it keeps published ports.
+pub const OUTBOUND_OPTION: &str = "orc.dev/outbound";
+
 #[cfg(test)]
 mod tests {
     use super::*;

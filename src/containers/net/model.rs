@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use orc_base::subnet::{Address, Subnet, Subnet6};
 use orc_base::{Error, Id, Name, Result};
+
 pub use orc_host::network::{Ipv6Endpoint, Link, Protocol};
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +50,8 @@ pub struct NetworkSpec {
     pub bridge_name: Option<String>,
     /// Set for a macvlan or ipvlan network.
     pub underlay: Option<Underlay>,
+    /// Its containers only answer: they open no connection to other networks or to host services.
+    pub sealed: bool,
     /// Whether outbound traffic is masqueraded as the host.
     pub masquerade: bool,
     /// `None` disables IPv6.
@@ -85,6 +88,7 @@ impl NetworkSpec {
             mtu: None,
             bridge_name: None,
             underlay: None,
+            sealed: false,
             masquerade: true,
             ipv6: None,
             reserved: Vec::new(),
@@ -112,6 +116,9 @@ pub struct Network {
     /// Set for a macvlan or ipvlan network. Its gateway is an external router, or unspecified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub underlay: Option<Underlay>,
+    /// See [`NetworkSpec::sealed`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sealed: bool,
     /// See [`NetworkSpec::masquerade`].
     pub masquerade: bool,
     /// `None` if IPv6 is disabled.

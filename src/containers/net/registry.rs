@@ -184,6 +184,7 @@ impl Registry {
             mtu,
             bridge,
             underlay: spec.underlay,
+            sealed: spec.sealed,
             masquerade: spec.masquerade,
             ipv6,
             reserved: spec.reserved,

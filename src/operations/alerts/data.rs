@@ -8,6 +8,7 @@ use crate::problem;
 
 pub(crate) fn backup_problem(policy: &PolicyStatus) -> Option<Problem> {
     let (status, reason) = match (&policy.error, policy.last_success) {
+        _ if policy.is_idle => return None,
         _ if policy.paused.is_some() => ("Paused", policy.paused.clone()?),
         (Some(error), _) => ("Failed", error.clone()),
         (None, _) if !policy.is_overdue && !policy.missing.is_empty() => {

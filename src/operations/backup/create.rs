@@ -24,6 +24,7 @@ use tokio::runtime::Handle;
 use tokio_util::io::StreamReader;
 
 use crate::deployments::Deployments;
+use crate::inventory::identity;
 use crate::live::{LiveData, MANIFEST_FILE, SnapshotSource};
 use crate::progress::Reporter;
 use crate::restic::lock::{Holder, STALE_AGE};
@@ -58,11 +59,21 @@ impl Creation<'_> {
         {
             reporter.warn(warning);
         }
-        for item in &data.manifest.items {
-            if let Some(source) = item.source() {
-                check_outside(daemon, &policy.repository.location, &source).await?;
+        for item in data.manifest.items.clone() {
+            if let Some(source) = item.source()
+                && let Err(error) =
+                    check_outside(daemon, &policy.repository.location, &source).await
+            {
+                if !data.manifest.left_behind.remove(&item.path) {
+                    return Err(error);
+                }
+                reporter.warn(format!(
+                    "{source} is not copied, because it has the repository"
+                ));
+                data.manifest.items.retain(|other| *other != item);
             }
         }
+        data.identities = identity::of_items(daemon, &data.manifest, &self.author.deployment).await;
         let (settings, holder, progress) = (
             policy.repository.clone(),
             Holder::of(daemon).await?,
@@ -232,7 +243,11 @@ impl Creation<'_> {
         );
         self.reporter
             .step(format!("Writing to {}", self.policy.repository.location));
-        writer.tag(&self.author, !data.manifest.missing.is_empty());
+        writer.tag(
+            &self.author,
+            !data.manifest.missing.is_empty(),
+            &data.identities,
+        );
         blocking(move || writer.write(inputs, time)).await
     }
 

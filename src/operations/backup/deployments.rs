@@ -67,6 +67,21 @@ impl Deployments {
         self.remove(&deployment.subject, !deployment.cluster).await
     }
 
+    pub(crate) async fn set_scheduled(
+        &self,
+        deployment: Deployment,
+        is_scheduled: bool,
+    ) -> Result<()> {
+        if deployment.is_scheduled == is_scheduled {
+            return Ok(());
+        }
+        self.write(&Deployment {
+            is_scheduled,
+            ..deployment
+        })
+        .await
+    }
+
     /// Gives it a series if it has none, and stores it where the scope runs.
     pub(crate) async fn register(&self, scope: &Scope) -> Result<Deployment> {
         let old = self.read(&scope.subject()).await?;

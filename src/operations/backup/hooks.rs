@@ -124,13 +124,13 @@ impl Hooks {
         }
     }
 
-    /// The `after` hooks run even if something failed.
+    /// The `after` hooks run even if something failed. Returns why hooks have failed, which does not stop the `work`.
     pub(crate) async fn around(
         self,
         daemon: &Daemon,
         reporter: &Reporter,
         work: impl Future<Output = Result<()>>,
-    ) -> Result<()> {
+    ) -> Result<Vec<String>> {
         let path = directory(daemon)
             .join(Id::random().short())
             .with_extension("json");
@@ -142,19 +142,19 @@ impl Hooks {
                 "the `after` hooks would not run after a restart: {error}"
             ));
         }
-        let done = async {
-            for call in &self.before {
-                call.run(daemon, reporter).await?;
-            }
-            reporter.check_cancelled()?;
-            work.await
-        };
-        let mut errors = Vec::from_iter(done.await.err());
-        for call in &self.after.calls {
-            errors.extend(call.run(daemon, reporter).await.err());
+        let mut failures = Vec::new();
+        for call in &self.before {
+            failures.extend(call.run(daemon, reporter).await.err());
         }
-        errors.extend(fs::remove_file(&path).err());
-        Error::all(errors)
+        let done = match reporter.check_cancelled() {
+            Ok(()) => work.await,
+            cancelled => cancelled,
+        };
+        for call in &self.after.calls {
+            failures.extend(call.run(daemon, reporter).await.err());
+        }
+        done.and(fs::remove_file(&path))?;
+        Ok(failures.iter().map(Error::to_string).collect())
     }
 }
 

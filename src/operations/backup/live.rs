@@ -16,7 +16,7 @@ use orc_records::Daemon;
 
 use crate::hooks::Hooks;
 use crate::inventory::project::ProjectState;
-use crate::inventory::{coverage, guards, namespace};
+use crate::inventory::{coverage, gaps, guards, namespace};
 use crate::progress::Reporter;
 use crate::release;
 use crate::release::editor::restrict_hooks;
@@ -29,6 +29,7 @@ pub(crate) const MANIFEST_FILE: &str = "manifest.json";
 
 pub(crate) struct LiveData {
     pub(crate) manifest: Manifest,
+    pub(crate) identities: BTreeMap<String, String>,
     containers: Vec<Container>,
     /// By the index of the item.
     pub(crate) snapshots: BTreeMap<usize, SnapshotSource>,
@@ -58,6 +59,7 @@ impl LiveData {
             digests: BTreeMap::new(),
             objects: Vec::new(),
             missing: Vec::new(),
+            left_behind: Default::default(),
         };
         let mut containers = Vec::new();
         match scope {
@@ -70,6 +72,7 @@ impl LiveData {
                 let mut state = ProjectState::read(daemon, &project).await?;
                 state.describe(&mut manifest).await?;
                 coverage::complete(&state, &mut manifest, host_paths, reporter).await?;
+                gaps::drop_unreachable(&state, &mut manifest).await?;
                 containers = state.containers;
             }
             Scope::Namespace(name) => {
@@ -89,6 +92,7 @@ impl LiveData {
             .for_each(|text| reporter.warn(text.clone()));
         Ok(Self {
             manifest,
+            identities: BTreeMap::new(),
             containers,
             snapshots: BTreeMap::new(),
         })
@@ -112,7 +116,13 @@ impl LiveData {
             )
             .await;
         failpoint("backup", "captured");
-        result
+        for text in result? {
+            if !self.manifest.missing.contains(&text) {
+                reporter.warn(text.clone());
+                self.manifest.missing.push(text);
+            }
+        }
+        Ok(())
     }
 
     async fn snapshot_nodes(

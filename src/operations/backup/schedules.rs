@@ -54,6 +54,9 @@ impl Service {
                     else {
                         continue;
                     };
+                    if next <= now && self.is_idle(&record).await {
+                        continue;
+                    }
                     sleep = sleep.min(next.since(now));
                     if next <= now
                         && !running.contains_key(&subject)

@@ -122,6 +122,31 @@ impl Service {
         )
     }
 
+    /// Whether it is that of a project which was removed with its volumes, or which had no data.
+    pub(crate) async fn is_idle(&self, record: &Record) -> bool {
+        let Scope::Project(project) = &record.policy.scope else {
+            return false;
+        };
+        let is_idle = async {
+            let stored = self
+                .daemon
+                .project_record(&project.name, project.cluster)
+                .await?;
+            let has_data = stored.location.is_some()
+                && !(stored.data.mounts.is_empty() && stored.data.anonymous.is_empty());
+            Ok::<_, Error>(
+                stored.updated.is_some()
+                    && !has_data
+                    && !ProjectState::read(&self.daemon, project)
+                        .await?
+                        .has_services_or_volumes(),
+            )
+        };
+        orc_compose::state::target::optional(is_idle)
+            .await
+            .unwrap_or(false)
+    }
+
     /// A backup would then hold a mix of old and new data, and its retention could remove the one being read.
     pub(crate) fn is_being_restored(&self, subject: &str) -> bool {
         let sessions = self.sessions.lock();
@@ -344,30 +369,36 @@ impl Backups for Service {
             error: Some(error.to_string()),
             ..PolicyStatus::default()
         };
-        let mut all = Vec::from_iter(
-            self.deployments
-                .list()
-                .await?
-                .into_iter()
-                .filter_map(Result::err)
-                .map(unreadable),
-        );
+        let (deployments, mut all) = (self.deployments.list().await?, Vec::new());
         for record in self.policies.list().await? {
             all.push(match record {
                 Ok(record) => {
                     let status = record.status(self.daemon.clock.now());
                     let paused = self.pause_reason(&record).await;
                     let verification = self.deployments.read(&status.subject).await?.verification;
+                    let is_idle = self.is_idle(&record).await;
                     PolicyStatus {
+                        is_idle,
                         last_verified: verification.succeeded,
                         verify_error: verification.error,
-                        next: status.next.filter(|_| paused.is_none()),
+                        next: status.next.filter(|_| paused.is_none() && !is_idle),
                         paused,
                         ..status
                     }
                 }
                 Err(error) => unreadable(error),
             });
+        }
+        for deployment in deployments {
+            match deployment {
+        Ok(deployment) if deployment.is_scheduled && all.iter().all(|status| status.subject != deployment.subject) => all.push(PolicyStatus {
+            subject: deployment.subject,
+            cluster: deployment.cluster,
+            error: Some("its backup settings are lost: run `orc up`, or `orc backup unschedule`".into()),
+            ..PolicyStatus::default()
+        }),
+        deployment => all.extend(deployment.err().map(unreadable)),
+    }
         }
         all.sort_by(|a, b| a.subject.cmp(&b.subject));
         Ok(all)
@@ -396,7 +427,7 @@ impl Backups for Service {
             self.daemon.clock.now(),
         );
         policy.keeps_exactly = false;
-        self.deployments.register(&policy.scope).await?;
+        let deployment = self.deployments.register(&policy.scope).await?;
         // A project keeps its status when it moves between the host and the cluster.
         let moved = self.policies.get(&subject).await?;
         self.policies
@@ -436,10 +467,16 @@ impl Backups for Service {
             })
             .await?;
         self.changed.notify_one();
-        self.policies.remove(&subject, !on_cluster).await
+        self.policies.remove(&subject, !on_cluster).await?;
+        self.deployments
+            .set_scheduled(deployment, policy.schedule.is_some())
+            .await
     }
 
     async fn remove_policy(&self, subject: &str) -> Result<()> {
+        self.deployments
+            .set_scheduled(self.deployments.read(subject).await?, false)
+            .await?;
         self.policies.remove(subject, false).await?;
         self.policies.remove(subject, true).await
     }
@@ -456,26 +493,16 @@ impl Backups for Service {
             return Ok(Vec::new());
         }
         let location = policy.repository.location.clone();
-        let mut warnings = Vec::from_iter(same_disk_warning(&self.daemon, &location).await);
-        match tokio::time::timeout(
-            PROBE_TIMEOUT,
-            self.with_repository(policy.repository, Reporter::default(), |_| Ok(())),
-        )
-        .await
-        {
-            // Anything else may pass, as when the project has the S3 server.
-            Ok(Err(error)) if error.kind() == Kind::Denied && !self.is_being_restored(&subject) => {
-                return Err(error);
-            }
-            Ok(Err(error)) if error.kind() != Kind::NotFound => {
-                warnings.push(format!("backups will fail: {error}"));
-            }
-            Err(_) => warnings.push(format!(
-                "backups will fail: repository {location} did not respond within {PROBE_TIMEOUT:?}"
+        let opened = self.with_repository(policy.repository, Reporter::default(), |_| Ok(()));
+        match tokio::time::timeout(PROBE_TIMEOUT, opened).await {
+            Ok(Err(error)) if error.kind() != Kind::NotFound => Err(error),
+            Err(_) => Err(Error::timeout(format!(
+                "repository {location} did not respond within {PROBE_TIMEOUT:?}"
+            ))),
+            Ok(_) => Ok(Vec::from_iter(
+                same_disk_warning(&self.daemon, &location).await,
             )),
-            Ok(_) => {}
         }
-        Ok(warnings)
     }
 
     async fn deployment(&self, subject: &str) -> Result<Deployment> {
@@ -501,17 +528,34 @@ impl Backups for Service {
                 Removal::Backups(_) => Deployment::default(),
             };
             let (location, now) = (repository.location.clone(), this.daemon.clock.now());
-            this.with_repository(repository, reporter, move |repository| {
-                match removal {
-                    Removal::Backups(ids) => repository.remove(&ids)?,
-                    Removal::Expired { retention, .. } => {
-                        deployment.check_writable(&location, &repository.list()?)?;
-                        repository.expire(&deployment, retention, now)?;
+            let pruned = location.clone();
+            let left = this
+                .with_repository(repository, reporter, move |repository| {
+                    match removal {
+                        Removal::Backups(ids) => repository.remove(&ids)?,
+                        Removal::Expired { retention, .. } => {
+                            deployment.check_writable(&location, &repository.list()?)?;
+                            repository.expire(&deployment, retention, now)?;
+                        }
                     }
+                    repository.prune(STALE_AGE)?;
+                    repository.list()
+                })
+                .await?;
+            for record in this.policies.list().await?.into_iter().flatten() {
+                let subject = record.policy.scope.subject();
+                if record.policy.repository.location == pruned
+                    && record.succeeded.is_some()
+                    && left.iter().all(|backup| backup.subject != subject)
+                {
+                    this.record(&record.policy, &|record| {
+                        record.error =
+                            Some("all its backups were removed: run `orc backup create`".into());
+                    })
+                    .await;
                 }
-                repository.prune(STALE_AGE).map(|()| (String::new(), ()))
-            })
-            .await
+            }
+            Ok((String::new(), ()))
         }))
     }
 

@@ -8,8 +8,8 @@ use orc_compose::record::Location;
 use orc_host::journal::Entry;
 
 use crate::context::ProjectContext;
-use crate::data::{guard, inventory, journal};
-use crate::protection::environment;
+use crate::data::{inventory, journal, policy, survey};
+use crate::protection::{environment, settings};
 use crate::release::failed_update::or_undo;
 use crate::release::state::RecordedState;
 use crate::release::{rollback, up};
@@ -176,17 +176,31 @@ async fn query(context: &ProjectContext<'_>, query: Query) -> Result<Reply> {
         Query::Hazards(options) => {
             let observed = context.observe().await?;
             let data = inventory::read(context, &observed).await?;
-            return match guard::check(context, &options, &data, &observed).await {
+            let check = async {
+                let mut findings = survey::findings(context, &options, &data, &observed).await?;
+                findings.extend(settings::fewer_backups(context).await?);
+                policy::apply(context, &options, &findings)?;
+                policy::apply(
+                    context,
+                    &options,
+                    &files::preview(context, &options).await?.findings,
+                )
+            };
+            return match check.await {
                 Err(error) if error.kind() == orc_base::Kind::Conflict => {
                     Ok(Reply::Hazards(vec![error.to_string()]))
                 }
-                hazards => hazards.map(Reply::Hazards),
+                result => result.map(|_| Reply::Hazards(Vec::new())),
             };
         }
         Query::SentFiles(options) => {
-            return files::sent_files(context, &options)
-                .await
-                .map(Reply::SentFiles);
+            return Ok(Reply::SentFiles(
+                files::preview(context, &options)
+                    .await?
+                    .images
+                    .into_values()
+                    .collect(),
+            ));
         }
         Query::Platforms => {
             return platforms::for_nodes(context, &context.observe().await?)

@@ -296,16 +296,15 @@ async fn tear_down(context: &ProjectContext<'_>, up: &Up) -> Result<()> {
 }
 
 /// The project as it was last deployed, if there is a usable revision.
-async fn last_revision<'a>(
-    context: &ProjectContext<'a>,
-    state: &RecordedState,
-) -> Option<Replayed<'a>> {
+async fn last_revision(context: &ProjectContext<'_>, state: &RecordedState) -> Option<Replayed> {
     let mut revision = state.record.good().next()?.clone();
     revision
         .services
         .values_mut()
         .for_each(|service| service.stopped = false);
-    replay::load(context, state, &revision).await.ok()
+    replay::load(context, state, &revision, &BTreeSet::new())
+        .await
+        .ok()
 }
 
 /// Recreates the services of `containers`, and starts those that were running.

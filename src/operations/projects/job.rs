@@ -3,12 +3,15 @@
 //! Once a job has a need, its result is replaced by that. It then sends no event, and [`Job::check_inputs`] keeps it from
 //! changing anything, because it may have planned with a stand-in.
 
+use std::collections::BTreeSet;
+
 use orc_base::{Error, Result};
 use orc_compose::converge::{Observer, OperationEvent};
 use orc_compose::job::need::{Consent, Inputs, Need};
 use orc_compose::job::reply::Event;
 use orc_compose::model::paths::Paths;
 use orc_host::image::Credentials;
+use orc_notation::digest::Digest;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -16,6 +19,8 @@ pub(crate) struct Job {
     pub(crate) inputs: Inputs,
     pub(crate) paths: Paths,
     needs: Mutex<Vec<Need>>,
+    /// See [`Self::warn_once`]. Each has its digest.
+    lasting: Mutex<Vec<(String, String)>>,
     events: mpsc::Sender<Event>,
 }
 
@@ -25,6 +30,7 @@ impl Job {
             paths: Paths::new(std::mem::take(&mut inputs.paths)),
             inputs,
             needs: Mutex::default(),
+            lasting: Mutex::default(),
             events,
         }
     }
@@ -54,6 +60,29 @@ impl Job {
         if self.check_inputs().is_ok() {
             let _ = self.events.try_send(event);
         }
+    }
+
+    /// For what stays true: only the first release shows it, and the first with another `version`.
+    pub(crate) fn warn_once(&self, text: String, version: &str) {
+        let entry = (
+            Digest::of(format!("{text}{version}").as_bytes())
+                .short()
+                .to_owned(),
+            text,
+        );
+        let mut lasting = self.lasting.lock();
+        if !lasting.contains(&entry) {
+            lasting.push(entry);
+        }
+    }
+
+    /// Returns the lasting warnings that are not `shown` yet, and adds them. If the job covers the whole project, those
+    /// that no longer apply are removed.
+    pub(crate) fn new_warnings(&self, shown: &mut BTreeSet<String>, is_whole: bool) -> Vec<String> {
+        let mut lasting = self.lasting.lock().clone();
+        shown.retain(|known| !is_whole || lasting.iter().any(|(digest, _)| digest == known));
+        lasting.retain(|(digest, _)| shown.insert(digest.clone()));
+        lasting.into_iter().map(|(_, text)| text).collect()
     }
 
     pub(crate) fn result(&self, key: &str) -> Option<Result<()>> {

@@ -12,10 +12,49 @@ use orc_compose::state::observe::Observed;
 use crate::context::ProjectContext;
 use crate::data::journal;
 use crate::protection::environment;
+use crate::release::replay::{self, Replayed};
 use crate::release::revision::check_member;
+use crate::release::state::RecordedState;
 use crate::scoped::check::require_socket;
 use crate::stack::release;
 use crate::{files, record};
+
+/// For a project that has only a name: the revision in which `service` runs.
+async fn recorded(context: &ProjectContext<'_>, service: &str) -> Result<Option<Replayed>> {
+    if !context.project.services.is_empty() || !context.project.files.is_empty() {
+        return Ok(None);
+    }
+    let state = RecordedState::open(context, context.observe().await?).await?;
+    let revision = state
+        .record
+        .version_of(service, &state.running)
+        .or_else(|| {
+            state
+                .record
+                .good()
+                .find(|good| good.services.contains_key(service))
+        });
+    let revision = revision.ok_or_else(|| {
+        Error::not_found(format!(
+            "project {} has deployed no service {service}: run the command in its directory",
+            context.project.name
+        ))
+    })?;
+    let others = revision
+        .services
+        .keys()
+        .filter(|name| *name != service)
+        .cloned()
+        .collect();
+    Box::pin(replay::load(
+        context,
+        &state,
+        &replay::with_started(revision.clone(), service),
+        &others,
+    ))
+    .await
+    .map(Some)
+}
 
 pub(crate) async fn create(
     context: &ProjectContext<'_>,
@@ -26,13 +65,19 @@ pub(crate) async fn create(
     require_socket(context.world, "`run`")?;
     journal::check_start(context, false).await?;
     context.check_location().await?;
+    let replayed = recorded(context, &service).await?;
+    let context = &replayed
+        .as_ref()
+        .map_or_else(|| context.clone(), |replayed| replayed.context(context));
     check_member(context, &record::read_or_empty(context).await?)?;
     let up = Up {
         services: vec![service.clone()],
         no_deps: options.no_deps,
         ..Up::default()
     };
-    environment::confirm_release(context, &up).await?;
+    if replayed.is_none() {
+        environment::confirm_release(context, &up).await?;
+    }
     context.run_providers(&up, "run").await?;
     let job = Job {
         service,
@@ -87,8 +132,12 @@ pub(crate) async fn run_hooks(
     service: &str,
     container: &str,
 ) -> Result<()> {
+    let replayed = recorded(context, service).await?;
+    let project = replayed
+        .as_ref()
+        .map_or(context.project, |replayed| &replayed.project);
     context
-        .execute_silently(&hooks(context.project, service, container)?)
+        .execute_silently(&hooks(project, service, container)?)
         .await
 }
 

@@ -81,6 +81,7 @@ pub(crate) async fn write(
     let stored = world.records.copy(project, Location::Cluster).await?;
     let mut own = Record {
         revisions: record.revisions.clone(),
+        warned: record.warned.clone(),
         location: Some(Location::Cluster),
         ..stored
     };

@@ -10,10 +10,10 @@ use orc_compose::plan::{Down, Goal, Start, Stop, Up};
 
 use crate::context::ProjectContext;
 use crate::data::{inventory, journal};
-use crate::protection::settings;
-use crate::push;
-use crate::release::up;
+use crate::protection::settings::Protection;
+use crate::release::{secrets, up};
 use crate::stack::deployment;
+use crate::{push, record};
 
 /// How often, a second apart, to try replacing data that a stopping task still uses.
 const INSTALL_ATTEMPTS: usize = 60;
@@ -130,7 +130,7 @@ async fn stop(context: &ProjectContext<'_>, services: Vec<String>) -> Result<()>
         }
         result => result.map(|_| true),
     };
-    if !services.is_empty() && !stop(Vec::new()).await? {
+    if !services.is_empty() && !stop(services.clone()).await? {
         for service in services {
             stop(vec![service]).await?;
         }
@@ -177,12 +177,20 @@ async fn install(context: &ProjectContext<'_>, staged: &Staged) -> Result<()> {
 }
 
 async fn start(context: &ProjectContext<'_>, options: Up, release: &RestoredRelease) -> Result<()> {
+    let record = record::read_or_empty(context).await?;
+    let project = if release.repository.is_some() && release.author.is_none() {
+        &secrets::keep_current(context, &record).await?
+    } else {
+        context.project
+    };
+    let context = &context.with_project(project);
+    let protection = Protection::prepare(context, Some(release)).await?;
     let started = match &release.author {
         Some(_) => Box::pin(start_as_editor(context, options, release)).await,
         None => up::converge(context, options, context.observe().await?, "restore").await,
     };
     context.world.job.check_inputs()?;
-    started.and(settings::after_restore(context, release).await)
+    started.and(protection.apply(context).await)
 }
 
 async fn start_as_editor(

@@ -1,6 +1,7 @@
 //! All that a job can reach.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -11,6 +12,8 @@ use orc_compose::job::need::Need;
 use orc_compose::job::notice::{Notice, Report};
 use orc_compose::job::reply::Event;
 use orc_compose::model::Project;
+use orc_compose::model::paths::Answers;
+use orc_compose::record::FileRevision;
 use orc_compose::state::target;
 use orc_docker_api::projects::{Caller, Tenant};
 use orc_docker_api::sources::Sources;
@@ -35,6 +38,9 @@ pub trait Platform: Send + Sync {
 
     /// The device and inode of a directory, if the daemon can read it.
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>>;
+
+    /// What this machine has at the paths that a project mounts, and the digests of those that are not data. Blocks.
+    fn mounted(&self, project: &Project) -> (Answers, BTreeMap<PathBuf, FileRevision>);
 
     async fn objects(&self) -> Result<Arc<dyn Objects>>;
 
@@ -142,6 +148,11 @@ impl World {
         self.backups
             .as_deref()
             .ok_or_else(|| Error::denied("backups need the daemon's socket"))
+    }
+
+    /// See [`Job::warn_once`].
+    pub(crate) fn warn_once(&self, text: String) {
+        self.job.warn_once(text, "");
     }
 
     pub(crate) fn now(&self) -> Time {

@@ -19,6 +19,8 @@ const MAX_FILE_BYTES: u64 = 32 << 20;
 pub enum Document {
     Record,
     Journal,
+    /// A [value](orc_compose::record::secrets::Value) of a revision. Its name is `PROJECT.ID`.
+    Secret,
 }
 
 /// Only [`crate::ProjectRecords`] interprets the JSON.
@@ -52,6 +54,7 @@ impl Document {
         match self {
             Self::Record => "compose/history",
             Self::Journal => "compose/handover",
+            Self::Secret => "compose/secrets",
         }
     }
 
@@ -59,13 +62,14 @@ impl Document {
         let name = match self {
             Self::Record => "Compose history",
             Self::Journal => "Compose handover",
+            Self::Secret => "Compose secret",
         };
         Format { name, version: 1 }
     }
 
     fn shared_name(self, project: &str) -> String {
         match self {
-            Self::Record => project.to_owned(),
+            Self::Record | Self::Secret => project.to_owned(),
             Self::Journal => projects::journal_name(project),
         }
     }
@@ -104,8 +108,8 @@ impl Copies for Files {
     async fn write(&self, document: Document, project: &str, value: Value) -> Result<()> {
         let path = self.path(document, project)?;
         let directory = self.0.data_root.join(document.directory());
-        // A record can be rebuilt from what runs, but a journal cannot.
-        let is_synced = document == Document::Journal;
+        // A record can be rebuilt from what runs, but the others cannot.
+        let is_synced = document != Document::Record;
         blocking(move || {
             fs::create_dir_all(&directory, 0o700)?;
             document.format().check_file(&path, MAX_FILE_BYTES)?;

@@ -4,6 +4,7 @@
 mod copies;
 mod daemon;
 mod project;
+mod secrets;
 mod store;
 
 pub use copies::{Copies, Document};

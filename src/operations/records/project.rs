@@ -79,7 +79,7 @@ impl ProjectRecords {
         }
     }
 
-    async fn manager(&self) -> Result<Option<LocalNode>> {
+    pub(crate) async fn manager(&self) -> Result<Option<LocalNode>> {
         Ok(local_node(&*self.membership)
             .await?
             .filter(|node| node.is_manager))
@@ -144,6 +144,7 @@ impl ProjectRecords {
                 .map(|time| time.plus(Duration::from_millis(1))),
         );
         record.trim(running);
+        self.remove_old_secrets(project, record).await;
         let node = local_node(&*self.membership).await?.unwrap_or_default();
         let mut stored = Record {
             node: node.name,

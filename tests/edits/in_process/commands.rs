@@ -11,7 +11,7 @@ use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
 use orc_compose::plan::{Down, Up};
 use orc_compose::record::Location;
-use orc_deploy::backup::restore::Restore;
+use orc_deploy::backup::in_place::{Export, InPlace};
 use orc_deploy::backup::series::{self, RestoreJournal};
 use orc_deploy::backup::session::{self, Session};
 use orc_deploy::connection::Connection as _;
@@ -273,8 +273,8 @@ impl World {
         }
     }
 
-    pub(crate) async fn restore_backup(&self, directory: &Path, id: &str) -> Result<()> {
-        let (link, own, (path, key)) = (&self.admin, load_checkout(directory)?, self.repository());
+    pub(crate) async fn restore_backup(&self, id: &str) -> Result<()> {
+        let (link, (path, key)) = (&self.admin, self.repository());
         let repository = settings::repository(
             path.parse()?,
             settings::read_password(key.as_ref())?,
@@ -293,29 +293,23 @@ impl World {
             link.now(),
         )?;
         let origin = backup::Origin::Backup {
-            repository,
+            repository: repository.clone(),
             id: id.into(),
             needs_bytes: None,
         };
         let mut opened = Session::open(backups, origin, None).await?;
-        if let Scope::Project(definition) = &mut opened.manifest.scope {
-            settings::keep_current(definition, &own)?;
-        }
-        let restore = Restore {
-            directory: directory.into(),
-            files: own.files.clone(),
+        opened.drop_left_behind();
+        let restore = InPlace {
+            export: Export::Never,
             location: None,
             force: true,
-            clone_id: None,
-            withheld: None,
-            journal: Some(journal),
+            journal,
             keeps_replaced: false,
             start: true,
-            verifies_within: None,
             options: run_options(false),
-            checkout: Some(own.into()),
-            own: None,
+            repository,
+            environment: None,
         };
-        restore.run(link, &opened).await
+        restore.run(link, &mut opened).await
     }
 }

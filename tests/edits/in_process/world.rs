@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -12,7 +12,9 @@ use futures_util::FutureExt as _;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Error, Result, Time};
 use orc_compose::job::request::ClientSettings;
-use orc_compose::record::Location;
+use orc_compose::model::Project;
+use orc_compose::model::paths::Answers;
+use orc_compose::record::{FileRevision, Location};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::labels;
 use orc_deploy::connection::Connection;
@@ -145,6 +147,10 @@ impl Platform for Process {
 
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
         self.disk.directory_identity(path).await
+    }
+
+    fn mounted(&self, project: &Project) -> (Answers, BTreeMap<PathBuf, FileRevision>) {
+        orc_deploy::submit::gather::mounted(project)
     }
 
     async fn objects(&self) -> Result<Arc<dyn Objects>> {
@@ -415,8 +421,8 @@ impl ClusterSystem for World {
         id.ok_or(notes)
     }
 
-    fn restore(&mut self, directory: &str, id: &str) -> Result<(), String> {
-        let (done, notes) = self.with_notes(self.restore_backup(directory.as_ref(), id));
+    fn restore(&mut self, _: &str, id: &str) -> Result<(), String> {
+        let (done, notes) = self.with_notes(self.restore_backup(id));
         done.ok_or(notes)
     }
 }

@@ -81,10 +81,10 @@ pub(super) fn prepare(
         clone_id: Some(format!("{name} {host}\n")),
         withheld: None,
         journal: None,
-        keeps_replaced: false,
+        keeps_replaced: true,
         start: true,
         verifies_within: None,
-        checkout: None,
+        origin: None,
         own: None,
         options: flags.run_options(),
     };
@@ -92,8 +92,18 @@ pub(super) fn prepare(
 }
 
 /// Prints how the clone differs, and returns [`Restore::withheld`].
-pub(super) fn rewrite(source: &mut session::Session, name: &str) -> Result<Option<String>> {
-    let (notes, withheld) = clone::rewrite(&mut source.manifest, name)?;
+pub(super) fn rewrite(
+    source: &mut session::Session,
+    name: &str,
+    allows_outbound: bool,
+) -> Result<Option<String>> {
+    let (mut notes, withheld) = clone::rewrite(&mut source.manifest, name)?;
+    if !allows_outbound {
+        clone::seal(&mut source.manifest);
+        notes.push(
+            "services cannot connect to the outside; `--allow-outbound` lets them".to_owned(),
+        );
+    }
     for note in notes {
         out::note(&escape::line(&format!("In the clone, {note}")));
     }
@@ -120,14 +130,17 @@ pub(super) async fn check_separate(
     orc --env-name production compose clone dev\n  \
     orc --context prod compose clone --to-context default shop-copy\n\n\
     An environment keeps its own code and settings. Any other clone has those of the original, but\n\
-    takes over no port or host name, and its schedules and backups are disabled.")]
+    takes over no port or host name, has no way out, and its schedules and backups are disabled.")]
 pub(crate) struct CloneProject {
     #[command(flatten)]
     flags: CloneFlags,
     /// Directory for the clone's Compose file and files [default: NAME beside the project directory]
     #[arg(long, value_name = "DIR")]
     directory: Option<PathBuf>,
-    /// Replace an earlier clone and its data
+    /// Let the clone's services connect to the outside, with the original's secrets
+    #[arg(long)]
+    allow_outbound: bool,
+    /// Replace an earlier clone; its data is kept in volumes named NAME.replaced-TIME
     #[arg(long)]
     force: bool,
     /// Do not ask before changing the data of a protected environment
@@ -174,7 +187,7 @@ impl CloneProject {
         let original = select::open(session, flags.run_options(), &project, None).await?;
         let scope = settings::deployed_scope(&original).await?;
         let mut snapshot = self.flags.snapshot(session, &target, scope).await?;
-        restore.withheld = rewrite(&mut snapshot, &name)?;
+        restore.withheld = rewrite(&mut snapshot, &name, self.allow_outbound)?;
         if original.host.info().await?.id == target.host().await?.info().await?.id {
             clone::check_separate(
                 &snapshot.manifest,
@@ -244,7 +257,7 @@ impl CloneProject {
             start: true,
             verifies_within: None,
             options: flags.run_options(),
-            checkout: None,
+            origin: None,
             own: Some(own.clone().into()),
         };
         restore.run(&target, &snapshot).await?;

@@ -72,7 +72,7 @@ enum Command {
         #[command(flatten)]
         policy: PolicyFlags,
     },
-    /// Remove a schedule; its backups are kept
+    /// End the backups of a project, namespace or cluster; those that exist are kept
     Unschedule,
     /// Show all schedules and the result of their last backup
     Status(FormatFlags),
@@ -243,10 +243,14 @@ impl Backup {
             }
             Command::Unschedule => {
                 let subject = selection.await?.required_subject()?;
-                backups
-                    .policy(&subject)
+                if backups
+                    .policies()
                     .await?
-                    .ok_or_else(|| Error::not_found(format!("{subject} has no schedule")))?;
+                    .iter()
+                    .all(|status| status.subject != subject)
+                {
+                    return Err(Error::not_found(format!("{subject} has no schedule")).into());
+                }
                 backups.remove_policy(&subject).await?;
                 out::line(&subject);
             }
@@ -304,6 +308,9 @@ async fn status(session: &Session, format: &FormatFlags) -> Result<()> {
         .into_iter()
         .map(|policy| {
             let status = match policy.error {
+                _ if policy.is_idle => {
+                    "idle: the project has no services and no volumes".to_owned()
+                }
                 _ if policy.paused.is_some() => {
                     format!("paused: {}", policy.paused.unwrap_or_default())
                 }

@@ -7,8 +7,10 @@ use clap::Args;
 use orc_base::{Error, Name, Result, fs, os};
 use orc_commands::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
 use orc_commands::input;
+use orc_compose::model::Project;
 use orc_compose::model::protection::BACKUP;
 use orc_compose::record::Location;
+use orc_deploy::backup::in_place::{COMPOSE_FILES, Export, InPlace};
 use orc_deploy::backup::namespace::NamespaceRestore;
 use orc_deploy::backup::series::{self, RestoreJournal};
 use orc_deploy::backup::{editor, restore, session};
@@ -30,7 +32,7 @@ pub(super) const PARTIAL: u8 = 3;
 /// Restore a backup and start what it holds
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A project needs no files: without a Compose file, they are written to the current directory if it is empty, and otherwise to a new one."
+    after_help = "A project needs no files: the backup has them, and a checkout is neither read nor changed. If the project's directory is lost, they are written to the current directory if it is empty, and otherwise to a new one."
 )]
 pub(super) struct Restore {
     /// Replace existing data, which is kept in volumes named NAME.replaced-TIME
@@ -45,6 +47,12 @@ pub(super) struct Restore {
     /// Restore --volume as a new volume, and change nothing else
     #[arg(long = "as", value_name = "NAME", requires = "volume")]
     new_name: Option<Name>,
+    /// Return to the data that the last restore has replaced, and to the revision that ran before it
+    #[arg(long, conflicts_with_all = ["id", "volume", "no_start", "take_over", "discard_replaced", "cluster", "no_cluster"])]
+    undo: bool,
+    /// For a copy under another --project-name: let its services connect to the outside
+    #[arg(long)]
+    allow_outbound: bool,
     /// Do not start the project
     #[arg(long)]
     no_start: bool,
@@ -69,6 +77,9 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) async fn run(mut self, session: &Session, selection: &Selection) -> Outcome {
+        if self.undo {
+            return or_interrupted(undo(session, selection)).await;
+        }
         let repository = selection.repository()?;
         let mut all = session.backups().await?.list(repository.clone()).await?;
         let id = self.id.as_deref().filter(|id| *id != "latest");
@@ -88,6 +99,9 @@ impl Restore {
                 self.force && selection.project_flags.member.is_some(),
             )?,
         };
+        if self.id.is_none() && own.restore().is_none() {
+            series::check_identities(&all, &own, backup)?;
+        }
         let others = series::other_origins(&all, &own);
         if let Some(pending) = own
             .restore()
@@ -186,13 +200,13 @@ impl Restore {
             out::line(name.as_str());
             return Ok(());
         }
-        // Without its variables, the checkout would be taken for an empty directory.
-        Error::all(
-            selection
-                .project
-                .as_ref()
-                .and_then(|project| project.undecrypted.clone()),
-        )?;
+        if self.volume.is_empty() {
+            for title in opened.drop_left_behind() {
+                out::note(&escape::line(&format!(
+                    "Leaving out {title}, which no service mounted: `--volume` and `--as` restore it"
+                )));
+            }
+        }
         let is_project = matches!(opened.manifest.scope, Scope::Project(_));
         if !is_project && (self.no_start || !self.volume.is_empty()) {
             return Err(Error::invalid(
@@ -229,7 +243,7 @@ impl Restore {
             )?;
             (copy.location, copy.start) = (target, !self.no_start);
             copy.keeps_replaced = !self.discard_replaced;
-            copy.withheld = clone::rewrite(&mut opened, &project.name)?;
+            copy.withheld = clone::rewrite(&mut opened, &project.name, self.allow_outbound)?;
             clone::check_separate(session, &backup.subject, &opened, &copy).await?;
             return copy.run(session, &opened).await;
         }
@@ -238,18 +252,11 @@ impl Restore {
         }
         match &mut opened.manifest.scope {
             Scope::Project(definition) => {
-                let own = selection
-                    .project
-                    .as_ref()
-                    .filter(|project| !project.files.is_empty());
-                if let Some(own) = own {
-                    settings::keep_current(definition, own)?;
-                } else if let Some(newer) = newer_scope(session, &repository, backup).await? {
+                if let Some(newer) = newer_scope(session, &repository, backup).await? {
                     settings::keep_retention(definition, &newer);
                 }
                 // On a new host, the repository's disk may be mounted elsewhere.
-                if let (None, backup::Location::Directory(_), Some(configured)) = (
-                    own,
+                if let (backup::Location::Directory(_), Some(configured)) = (
                     &location,
                     definition
                         .compose
@@ -260,25 +267,37 @@ impl Restore {
                 {
                     *configured = location.to_string().into();
                 }
-                let restore = restore::Restore {
-                    directory: own.map_or_else(
-                        || new_directory(selection, &definition.name),
-                        |project| Ok(project.working_dir.clone()),
-                    )?,
-                    files: own.map(|project| project.files.clone()).unwrap_or_default(),
+                let export = match new_directory(selection, &definition.name)? {
+                    _ if selection.has_checkout() => Export::Never,
+                    directory if selection.flags.project_directory.is_some() => {
+                        Export::Always(directory)
+                    }
+                    // It may be a checkout below the current directory.
+                    directory
+                        if COMPOSE_FILES
+                            .iter()
+                            .any(|name| directory.join(name).exists()) =>
+                    {
+                        Export::Never
+                    }
+                    directory => Export::IfLost(directory),
+                };
+                let restore = InPlace {
+                    export,
                     location: target,
                     force: self.force,
-                    clone_id: None,
-                    withheld: None,
-                    journal,
+                    journal: journal
+                        .ok_or_else(|| Error::internal("the restore has no journal"))?,
                     keeps_replaced: !self.discard_replaced,
                     start: !self.no_start,
-                    verifies_within: None,
-                    checkout: own.cloned().map(Box::new),
-                    own: None,
                     options: selection.project_flags.run_options(),
+                    repository,
+                    environment: selection
+                        .project
+                        .as_ref()
+                        .and_then(|project| project.selected.clone()),
                 };
-                restore.run(session, &opened).await
+                restore.run(session, &mut opened).await
             }
             Scope::Namespace(name) => {
                 NamespaceRestore {
@@ -332,6 +351,29 @@ impl Restore {
             }
         }
     }
+}
+
+async fn undo(session: &Session, selection: &Selection) -> Outcome {
+    let mut named = Project::default();
+    named.name = selection
+        .project
+        .as_ref()
+        .ok_or_else(|| {
+            Error::invalid("`--undo` applies only to a project: select one with --project-name")
+        })?
+        .name
+        .clone();
+    selection
+        .confirm(
+            session,
+            &selection.required_subject()?,
+            Effect::ReplacesData,
+        )
+        .await?;
+    orc_deploy::backup::undo::run(&selection.project_flags.open_target(session, &named).await?)
+        .await?;
+    out::note("Undid the last restore");
+    Ok(OK)
 }
 
 /// The stored policy's, or else that of the newest backup of the same deployment, if that can be read.

@@ -21,10 +21,10 @@ use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub(crate) struct SelectionFlags {
-    /// Directory on the daemon's host, or s3:URL [default: from the Compose file or the schedule]
+    /// Directory on the daemon's host, or s3:URL [default: the daemon's, or else the Compose file's]
     #[arg(short, long, value_name = "REPOSITORY", global = true)]
     repository: Option<String>,
-    /// File with the repository's password [default: from the Compose file or the schedule]
+    /// File with the repository's password [default: the daemon's, or else the Compose file's]
     #[arg(long, value_name = "FILE", global = true)]
     pub(super) password_file: Option<PathBuf>,
     /// Compose file; if repeated, later files override earlier ones
@@ -87,7 +87,12 @@ impl Selection {
             ..ProjectFlags::default()
         };
         project_flags.prepare(session)?;
-        let project = match scope.is_none().then(|| project_flags.load_or_name(&[])) {
+        let loaded = if scope.is_none() {
+            Some(project_flags.load_or_record(session).await)
+        } else {
+            None
+        };
+        let project = match loaded {
             Some(Err(error))
                 if error.kind() == Kind::NotFound
                     && !names_project
@@ -113,6 +118,8 @@ impl Selection {
         if let Some(subject) = selection.subject() {
             selection.stored = session.backups().await?.policy(&subject).await?;
         }
+        // The file stands in only on a daemon that has no settings.
+        selection.settings.take_if(|_| selection.stored.is_some());
         Ok(selection)
     }
 
@@ -170,6 +177,15 @@ impl Selection {
         .await
     }
 
+    /// Whether the command runs in a checkout, even one whose files do not load.
+    pub(super) fn has_checkout(&self) -> bool {
+        let outline = self
+            .project_flags
+            .base_load_options(&[])
+            .and_then(|options| orc_compose::load::outline(&options));
+        outline.is_ok_and(|(project, _)| !project.files.is_empty())
+    }
+
     pub(super) fn subject(&self) -> Option<String> {
         self.scope
             .as_ref()
@@ -194,7 +210,7 @@ impl Selection {
             .or_else(|| Some(self.stored.as_ref()?.repository.location.clone()))
     }
 
-    /// Flags come first, then the Compose file, then the daemon's policy.
+    /// Flags come first. The shell's credentials may be the application's, so the daemon's repository uses its own.
     pub(super) fn repository(&self) -> Result<Repository> {
         let missing = |flag: &str| {
             Error::invalid(format!(
@@ -222,8 +238,7 @@ impl Selection {
         let password = match self.flags.password_file.as_ref().or(self
             .settings
             .as_ref()
-            .map(|settings| &settings.password_file)
-            .filter(|file| file.exists() || self.stored.is_none()))
+            .map(|settings| &settings.password_file))
         {
             Some(file) => settings::read_password(file)?,
             None => self
@@ -240,6 +255,7 @@ impl Selection {
                 .iter()
                 .flat_map(|project| project.environment.clone()),
         );
+        variables.retain(|_, _| self.stored.is_none() || self.flags.repository.is_some());
         settings::repository(location, password, &variables)
     }
 

@@ -87,6 +87,7 @@ impl Plan {
             outline: mut plan,
             changed_keys,
             standbys,
+            backups,
         } = context.submit(Change::Query(Query::Plan(options))).await?
         else {
             return Err(orc_deploy::submit::unexpected_reply().into());
@@ -98,7 +99,8 @@ impl Plan {
                 format!("volume {name} is separate on each member: its data is not replicated")
             }));
         }
-        let is_current = plan.steps.is_empty() && !copies_images && standbys.is_empty();
+        let is_current =
+            plan.steps.is_empty() && !copies_images && standbys.is_empty() && backups.is_empty();
         out::warnings(&plan.warnings);
         let is_json = self.json || self.format == Format::Json;
         match (self.quiet, is_json) {
@@ -108,6 +110,9 @@ impl Plan {
                 json["changed_keys"] = json!(changed_keys);
                 if !standbys.is_empty() {
                     json["changed_standbys"] = json!(standbys);
+                }
+                if !backups.is_empty() {
+                    json["changed_backups"] = json!(backups);
                 }
                 if let Some(member) = &session.member {
                     json["member"] = member.name.as_str().into();
@@ -122,6 +127,12 @@ impl Plan {
                 .for_each(|line| out::line(&escape::line(line))),
         }
         if !self.quiet && !is_json {
+            if !backups.is_empty() {
+                out::line(&escape::line(&format!(
+                    "update x-orc-backup  ({})",
+                    backups.join(", ")
+                )));
+            }
             for name in &standbys {
                 out::line(&escape::line(&format!(
                     "volume {name}: update x-orc-standby"

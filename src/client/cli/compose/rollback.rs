@@ -13,14 +13,14 @@ use orc_terminal::out;
 use crate::project::ProjectFlags;
 use crate::session::Session;
 
-/// Roll back to the services, images and sent files of a previous revision
+/// Roll back to the services, images, sent files and secrets of a previous revision
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     orc compose rollback             roll back to the previous good revision; repeat it to go further back\n  \
     orc compose rollback 3           roll back to revision 3 of `orc compose history`\n  \
     orc compose --dry-run rollback   show what a rollback would do\n\n\
     The project's files are not modified, so the next `up` applies them again. Services follow\n\
-    `deploy.rollback_config`. Data and secrets are not rolled back.")]
+    `deploy.rollback_config`. Data and the access rules of routes are not rolled back.")]
 pub(crate) struct Rollback {
     /// Wait for services to be running or healthy, and fail unless they keep working for 5 seconds
     #[arg(long)]
@@ -34,7 +34,7 @@ pub(crate) struct Rollback {
     /// Also remove exited one-off containers; services that the revision lacks are always removed
     #[arg(long)]
     remove_orphans: bool,
-    /// Start services even if they would not find the data that they had
+    /// Start services even if they would not find the data or the mounted files that they had
     #[arg(long)]
     allow_empty_volumes: bool,
     /// Revision number [default: the last good one before the current]

@@ -191,7 +191,15 @@ impl Run {
             flags.progress = orc_terminal::progress::Mode::Quiet;
         }
         let services = std::slice::from_ref(service);
-        let project = flags.load_with_consent(session, services, false).await?;
+        let project = match flags.load_with_consent(session, services, false).await {
+            // With only its name, the daemon runs the service as it was deployed.
+            Err(error) if !flags.as_docker() => flags
+                .load_or_name(services)
+                .ok()
+                .filter(|named| named.files.is_empty())
+                .ok_or(error)?,
+            loaded => loaded?,
+        };
         let options = self.options(&project, command)?;
         let context = flags.open_for_change(session, &project).await?;
         commands::run(&context, service, options, self.detach).await

@@ -8,12 +8,14 @@ use clap::{Args, ValueEnum};
 use orc_base::{Context, Error, Result};
 use orc_commands::build::delegate;
 use orc_commands::exit::{OK, Outcome};
-use orc_compose::job::request::{Change, Command, Query};
+use orc_compose::job::request::{Change, Command, Query, Replay};
 use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Up as UpOptions};
+use orc_compose::record::Location;
 use orc_deploy::attach::follow::ServiceSelection;
 use orc_deploy::attach::foreground;
 use orc_deploy::commands::{self, AttachOptions};
+use orc_deploy::connection::Connection as _;
 use orc_deploy::from_docker;
 use orc_deploy::protection::takeover::Takeover;
 use orc_deploy::scoped::check::require_socket;
@@ -356,6 +358,11 @@ impl Up {
         }
         self.validate(&flags)?;
         let yes = self.converge.yes;
+        if self.failover
+            && let Some(recorded) = Box::pin(deployed_project(session, &flags)).await
+        {
+            return Box::pin(self.fail_over(session, &recorded, flags)).await;
+        }
         let mut project = match flags.load_with_consent(session, &self.services, yes).await {
             Ok(project) => project,
             Err(error) => {
@@ -450,6 +457,37 @@ impl Up {
         Ok(OK)
     }
 
+    /// Brings back what ran, and reads no checkout.
+    async fn fail_over(
+        &self,
+        session: &Session,
+        recorded: &Project,
+        mut flags: ProjectFlags,
+    ) -> Outcome {
+        self.take_over(session, recorded, &mut flags).await?;
+        let mut named = Project::default();
+        named.name.clone_from(&recorded.name);
+        let UpOptions {
+            wait,
+            wait_timeout,
+            timeout,
+            allow_empty_volumes,
+            ..
+        } = self.up_options(&flags)?;
+        let options = UpOptions {
+            wait,
+            wait_timeout,
+            timeout,
+            allow_empty_volumes,
+            ..UpOptions::default()
+        };
+        let context = flags.open_for_release(session, &named).await?;
+        context
+            .submit_interruptible(Change::Replay(Replay::Failover, options))
+            .await
+            .map(|_| OK)
+    }
+
     async fn take_over(
         &self,
         session: &Session,
@@ -535,6 +573,23 @@ async fn building_on(session: &Session, name: &str) -> Result<Client> {
         &*session.client().await?,
         &*builder.client().await?,
     ))
+}
+
+/// The last good revision of the selected project, if this node has the record from its time on the cluster.
+async fn deployed_project(session: &Session, flags: &ProjectFlags) -> Option<Project> {
+    let (name, projects) = (
+        flags.load_or_record(session).await.ok()?.name,
+        session.projects().await.ok()?,
+    );
+    // Without a quorum, only the host's copy answers.
+    let record = projects.record(&name, Location::Host).await.ok()?;
+    let is_manager = orc_compose::state::target::is_manager(&*session.membership().await.ok()?)
+        .await
+        .ok()?;
+    let good = record.good().next().filter(|good| {
+        is_manager && record.location == Some(Location::Cluster) && good.author.is_none()
+    })?;
+    good.definition(&name).ok()
 }
 
 #[cfg(test)]

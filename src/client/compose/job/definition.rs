@@ -285,18 +285,7 @@ fn named_variables(project: &Project) -> BTreeMap<String, String> {
     let sources = project.secrets.values().chain(project.configs.values());
     let mut names = BTreeSet::from_iter(sources.filter_map(|source| source.environment.as_deref()));
     for service in project.services.values().chain(project.disabled.values()) {
-        let hooks = service
-            .post_start
-            .iter()
-            .chain(&service.pre_stop)
-            .map(|hook| &hook.environment);
-        let all = hooks
-            .chain(service.pre_start.iter().map(|hook| &hook.environment))
-            .flatten();
-        names.extend(
-            all.filter(|(_, value)| value.is_none())
-                .map(|(name, _)| name.as_str()),
-        );
+        names.extend(crate::record::secrets::hook_variables(service));
     }
     let found = names.into_iter().chain(SETTINGS);
     found

@@ -1,17 +1,15 @@
 //! What a job cannot do itself. The client does it, and submits the request again with the results in its [`Inputs`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 use orc_base::{Error, Result};
 use orc_host::image::Credentials;
 use serde::{Deserialize, Serialize};
 
-use crate::job::definition::Definition;
-use crate::model::environment::Environment;
 use crate::model::paths::{Answers, Question, Tree};
 use crate::model::provider::ProviderOutputs;
 use crate::plan::client_steps::ClientStep;
+use crate::provider::invocation::ProgramStatus;
 use crate::record::Revision;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -19,12 +17,8 @@ pub enum Need {
     Paths(BTreeSet<Question>),
     /// The user's credentials for the registry of an image.
     Login(String),
-    /// The [`Definition`] of a revision, as loaded in `directory`. `environment` is that of the project's record.
-    Revision {
-        revision: Box<Revision>,
-        directory: PathBuf,
-        environment: Option<Environment>,
-    },
+    /// The state of the programs of a revision's providers.
+    Programs(Box<Revision>),
     /// Pulls, builds, providers and models. `revision` is the one that defines them, if not the request's project. With
     /// `is_anonymous`, an editor chose the images, so they are pulled with that editor's rights and without logins.
     Steps {
@@ -72,7 +66,7 @@ impl Need {
             Self::Steps { steps, .. } => return steps.iter().map(ClientStep::key).collect(),
             Self::Paths(questions) => format!("paths {questions:?}"),
             Self::Login(image) => format!("login {image}"),
-            Self::Revision { revision, .. } => format!("revision {}", revision.number),
+            Self::Programs(revision) => format!("revision {}", revision.number),
             Self::Image { name, .. } => format!("files {name}"),
             Self::Seed { volume, .. } => format!("seed {volume}"),
             Self::Consent(consent) => format!("{consent:?}"),
@@ -90,7 +84,8 @@ pub struct Inputs {
     pub paths: Answers,
     /// By image.
     pub logins: BTreeMap<String, Credentials>,
-    pub revisions: BTreeMap<u64, Definition>,
+    /// For revisions.
+    pub programs: BTreeMap<String, ProgramStatus>,
     pub provider_outputs: ProviderOutputs,
     pub declined: Vec<Consent>,
 }

@@ -61,7 +61,8 @@ pub enum Notice {
         source: String,
         volume: String,
     },
-    BackupsUnscheduled,
+    /// A rollback gives these secrets and configs their earlier values.
+    RestoredSecrets(Vec<String>),
     SourcePaused,
     SourceResumed,
     /// Each with its service.

@@ -40,7 +40,7 @@ pub enum Reply {
     Needs(Vec<Need>),
     /// The number of the revision that was replayed.
     Revision(Option<u64>),
-    /// Only the project's source has the secrets of this revision, so it has to replay it.
+    /// The project's source has to replay this revision, under its grants.
     AskSource(u64),
     /// The containers of an attached `up` exist, and `up` would start `starts`. Those of a rolling update run `since`.
     Created {
@@ -58,11 +58,13 @@ pub enum Reply {
     },
     /// Whether a rebuild has replaced anything.
     Changed(bool),
-    /// With the keys in which each service differs from what runs, and the volumes with new standby settings.
+    /// With the keys in which each service differs from what runs, the volumes with new standby settings, and
+    /// the backup settings that change.
     Planned {
         outline: Outline,
         changed_keys: BTreeMap<String, Vec<String>>,
         standbys: Vec<String>,
+        backups: Vec<String>,
     },
     Record(Box<Record>),
     Survey {

@@ -159,6 +159,8 @@ pub enum Replay {
     Rollback(Option<u64>),
     /// Pulls the images of the last good revision, and replaces its containers.
     Redeploy,
+    /// Deploys the last good revision where its data is now.
+    Failover,
     /// Scales a service as it runs.
     Scale(String, u64),
 }
@@ -212,7 +214,7 @@ pub enum RestoreStep {
     /// Without `release`, the request's project is deployed as by `up`.
     Start {
         up: Box<Up>,
-        release: Option<RestoredRelease>,
+        release: Option<Box<RestoredRelease>>,
         logins: InheritedLogins,
     },
 }
@@ -232,6 +234,8 @@ pub struct RestoredRelease {
     pub services: BTreeSet<String>,
     /// Those that are backed up.
     pub volumes: BTreeSet<String>,
+    /// The one that it was read from. `None` for a clone.
+    pub repository: Option<orc_host::backup::Repository>,
 }
 
 /// The logins of removed services, each with its registry, by the name of its Secret.
@@ -291,7 +295,7 @@ pub enum Query {
     Survey,
     /// All that the project's services write or wrote, with the names of its nodes.
     Data,
-    /// The data that `up` would leave behind.
+    /// Why `up` would be refused for its data.
     Hazards(Up),
     /// The read-only files that `up` sends as copies.
     SentFiles(Up),
@@ -320,7 +324,7 @@ impl Change {
             Self::Apply(_, Command::Create) => "create",
             Self::Apply(_, Command::Scale) | Self::Replay(Replay::Scale(..), _) => "scale",
             Self::Apply(_, Command::Watch { .. }) | Self::Rebuild { .. } => "watch",
-            Self::Apply(..) | Self::FromDocker(_) => "up",
+            Self::Apply(..) | Self::FromDocker(_) | Self::Replay(Replay::Failover, _) => "up",
             Self::Replay(Replay::Rollback(_), _) => "rollback",
             Self::Replay(Replay::Redeploy, _) => "redeploy",
             Self::Start(_) => "start",

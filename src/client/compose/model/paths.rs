@@ -26,6 +26,8 @@ pub struct Stat {
     pub has_visible_files: bool,
     /// The device and inode, unless the client is remote.
     pub id: Option<(u64, u64)>,
+    /// Of the content of a small writable directory on a remote client.
+    pub digest: Option<String>,
 }
 
 impl Default for Stat {
@@ -38,6 +40,7 @@ impl Default for Stat {
             owner: (0, 0),
             has_visible_files: false,
             id: None,
+            digest: None,
         }
     }
 }
@@ -69,7 +72,7 @@ pub struct Answers {
 }
 
 /// A file's content in Base64. It may be a secret, so it does not show itself in logs.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Encoded(String);
 
 impl Encoded {
@@ -95,6 +98,7 @@ impl std::fmt::Debug for Encoded {
 pub struct Paths {
     answers: Arc<Answers>,
     missing: Arc<Mutex<BTreeSet<Question>>>,
+    is_closed: bool,
 }
 
 impl Paths {
@@ -102,7 +106,33 @@ impl Paths {
         Self {
             answers: Arc::new(answers),
             missing: Arc::default(),
+            is_closed: false,
         }
+    }
+
+    /// For a revision, which has no client to ask: what `answers` lacks does not exist.
+    pub fn closed(answers: Answers) -> Self {
+        Self {
+            is_closed: true,
+            ..Self::new(answers)
+        }
+    }
+
+    /// Replaces what is known about a file.
+    pub fn insert_file(&mut self, path: &Path, stat: Stat, content: Encoded) {
+        let answers = Arc::make_mut(&mut self.answers);
+        answers.stats.insert(path.to_owned(), stat);
+        answers.contents.insert(path.to_owned(), Ok(content));
+    }
+
+    fn stand_in<T>(&self, path: &Path, value: T) -> Result<T> {
+        if self.is_closed {
+            return Err(orc_base::Error::denied(format!(
+                "the server has no copy of {}: deploy that version with `orc up`",
+                path.display()
+            )));
+        }
+        Ok(value)
     }
 
     /// The questions that have got a stand-in.
@@ -111,7 +141,7 @@ impl Paths {
     }
 
     fn or_note<T>(&self, answer: Option<T>, question: impl FnOnce() -> Question) -> Option<T> {
-        if answer.is_none() {
+        if answer.is_none() && !self.is_closed {
             self.missing.lock().insert(question());
         }
         answer
@@ -156,7 +186,7 @@ impl Paths {
         let answer = self.answers.contents.get(path).cloned();
         // A cluster has no empty secrets.
         self.or_note(answer, || Question::Content(path.into()))
-            .map_or(Ok(vec![0]), |content| content?.bytes())
+            .map_or_else(|| self.stand_in(path, vec![0]), |content| content?.bytes())
     }
 
     /// A digest of names, contents, modes, owners and links.
@@ -168,7 +198,7 @@ impl Paths {
             .find(|(known, _)| known == tree);
         self.or_note(answer, || Question::Fingerprint(tree.clone()))
             .map_or_else(
-                || Ok("0".repeat(32)),
+                || self.stand_in(&tree.path, "0".repeat(32)),
                 |(_, fingerprint)| fingerprint.clone(),
             )
     }

@@ -227,7 +227,7 @@ fn differing<'v>(a: &'v Value, b: &'v Value) -> BTreeSet<&'v String> {
     keys.filter(|key| a.get(key) != b.get(key)).collect()
 }
 
-/// A network or volume exists once under its name, and secrets are never rolled back.
+/// A network or volume exists once under its name, and each service has its own values of secrets.
 fn is_same_resource(section: &str, a: &Value, b: &Value) -> bool {
     match section {
         "networks" | "volumes" => a["name"] == b["name"],

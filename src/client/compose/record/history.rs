@@ -190,6 +190,7 @@ impl Record {
                 && self.drop_oldest(running, is_counted)
             {}
         }
+        self.expire_secrets();
     }
 
     /// Drops the oldest candidate that neither runs nor is the next target of a rollback, if there is one.

@@ -1,11 +1,12 @@
 //! Turns a revision back into a project.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use orc_base::{Error, Result};
 use orc_host::container::Content;
 
-use crate::load::files::{self, Files, LocalFiles};
+use crate::load::files::{self, Files, PathKind};
 use crate::load::{LoadOptions, load_from};
 use crate::lower;
 use crate::model::resources::FileSource;
@@ -13,6 +14,21 @@ use crate::model::service::Service;
 use crate::model::{Project, Severity};
 use crate::record::{Revision, SentFile, ServiceRevision, Spec};
 use crate::state::observe::Observed;
+
+struct NoFiles;
+
+impl Files for NoFiles {
+    fn read(&self, path: &Path) -> Result<String> {
+        Err(Error::denied(format!(
+            "a revision cannot read {}",
+            path.display()
+        )))
+    }
+
+    fn stat(&self, _: &Path) -> PathKind {
+        PathKind::Missing
+    }
+}
 
 impl Revision {
     /// Gives its [definition](Self::definition) the images, files and replicas that it ran. Services that were stopped are disabled.
@@ -32,18 +48,9 @@ impl Revision {
             restore_configs(service, &project.configs, &mut restored);
         }
         project.configs.append(&mut restored);
+
         lower::set_input_digests(&mut project);
         Ok(project)
-    }
-
-    /// Loads the project as it was written, without pinning its images. Only for a revision without an author.
-    pub fn definition(
-        &self,
-        name: &str,
-        environment: &BTreeMap<String, String>,
-    ) -> Result<Project> {
-        self.check_trusted()?;
-        self.load_text(name, environment, &LocalFiles)
     }
 
     /// Fails if it was deployed with a kubeconfig.
@@ -51,12 +58,8 @@ impl Revision {
         Error::all(self.author.iter().map(|author| Error::denied(format!("revision {} was deployed by {author} with a kubeconfig, so it can run only on the cluster", self.number))))
     }
 
-    pub(super) fn load_text(
-        &self,
-        name: &str,
-        environment: &BTreeMap<String, String>,
-        files: &dyn Files,
-    ) -> Result<Project> {
+    /// Loads the project as it was written, without reading any file or variable, or pinning its images.
+    pub fn definition(&self, name: &str) -> Result<Project> {
         let options = LoadOptions {
             files: vec!["-".into()],
             stdin: Some(self.text.clone()),
@@ -64,7 +67,7 @@ impl Revision {
             project_directory: Some(self.working_dir.clone()),
             project_name: Some(name.to_owned()),
             active_profiles: vec!["*".into()],
-            environment: environment.clone(),
+
             working_dir: self.working_dir.clone(),
             defer_checks: true,
             keep_unset: true,
@@ -75,7 +78,7 @@ impl Revision {
             no_consistency: true,
             ..LoadOptions::default()
         };
-        let mut project = load_from(&options, files)
+        let mut project = load_from(&options, &NoFiles)
             .map_err(|error| error.within(format!("load revision {}", self.number)))?
             .project;
         if !self.files.is_empty() {
@@ -232,7 +235,7 @@ mod tests {
         let stored = include_str!("../../../../tests/fixtures/optional-members/revision.json");
         let mut revision: Revision = serde_json::from_str(stored).unwrap();
         for expected in ["/srv/shared", "/srv/shop/absolute"] {
-            let definition = revision.definition("shop", &BTreeMap::new()).unwrap();
+            let definition = revision.definition("shop").unwrap();
             let project = revision.project(definition, &Observed::default());
             assert_eq!(
                 project.unwrap().relative_binds,

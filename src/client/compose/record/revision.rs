@@ -118,6 +118,9 @@ pub struct ServiceRevision {
     /// The project's files and configs that it mounts, by their path in the container.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, FileRevision>,
+    /// The IDs of its stored [values](super::secrets::Value), by [name](super::secrets::names).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seccomp_profile: Option<String>,
     /// Until this version has been seen to work.
@@ -189,6 +192,12 @@ impl ServiceRevision {
         }
     }
 
+    /// The names for which both have a value, and not the same.
+    pub fn changed_secrets<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
+        let all = self.secrets.iter();
+        all.filter_map(|(name, id)| (other.secrets.get(name)? != id).then_some(name))
+    }
+
     /// The differences that a definition does not show.
     fn changes(&self, earlier: &Self) -> impl Iterator<Item = &'static str> {
         fn differ<T: PartialEq>(a: &Option<T>, b: &Option<T>) -> bool {
@@ -209,7 +218,16 @@ impl ServiceRevision {
             ),
             (
                 "files",
-                has_other_files || differ(&self.seccomp_profile, &earlier.seccomp_profile),
+                has_other_files
+                    || self
+                        .changed_secrets(earlier)
+                        .any(|name| name.starts_with("configs."))
+                    || differ(&self.seccomp_profile, &earlier.seccomp_profile),
+            ),
+            (
+                "secrets",
+                self.changed_secrets(earlier)
+                    .any(|name| !name.starts_with("configs.")),
             ),
             ("replicas", differ(&self.replicas, &earlier.replicas)),
         ]
@@ -341,8 +359,8 @@ impl Revision {
         Document::of(self).is_ok_and(|file| file.get("services", service)["container_name"] == name)
     }
 
-    /// What changed in each service since `earlier`: `new`, `gone`, or some of `configuration`, `image`, `files`
-    /// and `replicas`. Another checkout is no change.
+    /// What changed in each service since `earlier`: `new`, `gone`, or some of `configuration`, `image`, `files`,
+    /// `secrets` and `replicas`. Another checkout is no change.
     pub fn changes(&self, earlier: Option<&Self>) -> Vec<(String, Vec<&'static str>)> {
         let keys = earlier.and_then(|earlier| self.changed_keys(earlier).ok());
         let mut changes = Vec::new();

@@ -3,39 +3,17 @@
 //! The revision cannot run executables on this host, and gets only the files and variables that the user's
 //! own copy of the project would deploy too.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
 use orc_host::swarm::{Service, SourceKind};
 
-use crate::load::files::{Files, PathKind};
 use crate::model::Project;
 use crate::model::paths::Question;
 use crate::model::service::ServiceVolume;
 use crate::record::Revision;
 use crate::stack::sources::mounted_version;
 use crate::state::observe::Observed;
-
-struct NoFiles;
-
-impl Files for NoFiles {
-    fn read(&self, path: &Path) -> Result<String> {
-        Err(Error::denied(format!(
-            "a revision from another user cannot read {}",
-            path.display()
-        )))
-    }
-
-    fn stat(&self, _: &Path) -> PathKind {
-        PathKind::Missing
-    }
-}
-
-/// Loads the project as it was written, without reading any file or variable.
-pub fn definition(revision: &Revision, name: &str) -> Result<Project> {
-    revision.load_text(name, &BTreeMap::new(), &NoFiles)
-}
 
 /// Loads the project at `revision`. `own` is the user's copy of the project, which may have only a name.
 pub fn project(
@@ -44,7 +22,7 @@ pub fn project(
     deployed: &[Service],
     observed: &Observed,
 ) -> Result<Project> {
-    let loaded = definition(revision, &own.name)?;
+    let loaded = revision.definition(&own.name)?;
     let paths = loaded.paths.clone();
     let pinned = revision.pin(loaded, observed);
     if let Some(Question::Content(path)) = paths.missing().first() {
@@ -150,7 +128,7 @@ mod tests {
             text: text.to_owned(),
             ..serde_json::from_str(stored).unwrap()
         };
-        assert!(revision.definition("shop", &BTreeMap::new()).is_err());
+        assert!(revision.check_trusted().is_err());
         let own = Project {
             name: "shop".into(),
             environment: [("TOKEN".into(), "private".into())].into(),

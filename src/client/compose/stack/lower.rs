@@ -302,7 +302,11 @@ fn add_networks(project: &Project, stack: &mut Stack) {
             name: network.name.clone(),
             driver: OVERLAY.to_owned(),
             labels,
-            internal: network.internal,
+            internal: network.internal
+                || network
+                    .driver_opts
+                    .get(orc_host::network::OUTBOUND_OPTION)
+                    .is_some_and(|value| value == "false"),
             attachable: network.attachable,
             options: network.driver_opts.clone(),
             ..NetworkSpec::default()

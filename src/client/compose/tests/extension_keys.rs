@@ -1,7 +1,5 @@
 //! Misspelled and misplaced `x-orc-*` keys.
 
-use std::collections::BTreeMap;
-
 use orc_base::Time;
 
 use super::support::{load, load_error, load_with, options};
@@ -71,10 +69,7 @@ fn a_revision_loads_with_its_mistakes() {
     for (text, _) in MISTAKES {
         let loaded = load_with(&with_service(text), &[], &options).expect(text);
         let revision = Revision::describe(&loaded.project, &Observed::default(), Time::EPOCH, "up");
-        revision
-            .unwrap()
-            .definition("demo", &BTreeMap::new())
-            .expect(text);
+        revision.unwrap().definition("demo").expect(text);
     }
 }
 

@@ -147,6 +147,22 @@ pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<(Vec<String>, Opti
     Ok((notes, password))
 }
 
+/// Keeps a [rewritten](rewrite) clone from opening connections to the outside. Its published ports still answer.
+pub fn seal(manifest: &mut Manifest) {
+    if let Scope::Project(definition) = &mut manifest.scope {
+        let compose = &mut definition.compose;
+        compose["networks"]["default"]["driver_opts"] = json!({});
+        for (_, network) in members_mut(compose, "/networks") {
+            network["driver_opts"] = json!({ orc_host::network::OUTBOUND_OPTION: "false" });
+        }
+        for (_, service) in members_mut(compose, "/services") {
+            if matches!(service["network_mode"].as_str(), Some("bridge" | "default")) {
+                remove(service, &["network_mode"]);
+            }
+        }
+    }
+}
+
 /// Fails if a clone in `directory`, with its [rewritten](rewrite) manifest, would write to data of the `original`.
 pub fn check_separate(manifest: &Manifest, directory: &Path, original: &[DataMount]) -> Result<()> {
     let Scope::Project(definition) = &manifest.scope else {

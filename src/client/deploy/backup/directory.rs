@@ -14,7 +14,7 @@ use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::snapshot::UNUSED_EXTENSION;
 use orc_terminal::{escape, out};
 
-const COMPOSE_FILES: [&str; 4] = [
+pub const COMPOSE_FILES: [&str; 4] = [
     "compose.yaml",
     "compose.yml",
     "docker-compose.yaml",
@@ -233,4 +233,22 @@ fn set_aside(path: &Path) -> Result<()> {
         old.display()
     )));
     Ok(())
+}
+
+/// A private directory for a project that the user does not keep. It is removed when this is dropped.
+pub(super) struct Scratch(pub(super) PathBuf);
+
+impl Scratch {
+    pub(super) fn new(prefix: &str) -> Result<Self> {
+        let path = std::env::temp_dir().join(format!("{prefix}{}", Id::random().short()));
+        fs::create_dir_all(&path, 0o700).map(|()| Self(path))
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir_all(&self.0) {
+            out::warning(&error.to_string());
+        }
+    }
 }

@@ -9,6 +9,7 @@ use orc_compose::record::data::{DataMount, DataSource};
 use orc_compose::record::paths::{self as project_paths, is_database};
 use orc_compose::state::labels;
 use orc_compose::state::replicas::Replicas;
+use orc_docker_api::sources::is_in_checkout;
 use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition, Scope};
 use orc_host::container::{Container, ContainerFilter, MountPoint};
 use orc_host::swarm::Node;
@@ -16,6 +17,7 @@ use orc_host::swarm::claims::{CLAIM_DRIVER, StorageRequest};
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::aside::Aside;
+use orc_host::volume::project_files::PathKind;
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_swarm::lower::placement::node_matches;
 use orc_terminal::{escape, out};
@@ -80,12 +82,22 @@ impl<'a> Planner<'a> {
     ) -> Result<Self> {
         let (connection, mut definition) = (context.connection, definition.clone());
         definition.cluster = context.location == Location::Cluster;
+        let (inventory, _) = context.survey().await?;
         for (relative, path) in &mut definition.paths {
             let absolute = ProjectDirectory(request.directory).path(relative);
             (path.path, path.volume) = (
                 os::daemon_path(&absolute),
                 project_paths::volume(context.project, &absolute),
             );
+            if is_in_checkout(request.directory)
+                && let Some(known) = inventory.path_of(context.project, &path.path)
+                && context
+                    .inspect_path("", known.parent().unwrap_or(&known))
+                    .await
+                    .is_some_and(|parent| parent.kind != PathKind::Missing)
+            {
+                path.path = known;
+            }
         }
         let identity = os::file_id(&request.directory.metadata()?);
         let mut planner = Self {
@@ -343,7 +355,11 @@ impl<'a> Planner<'a> {
         let source =
             match located.filter(|source| source.volume_name().is_some() || *source == on_disk) {
                 Some(source) => source,
-                None if self.is_local => on_disk,
+                None if self.is_local
+                    || is_in_checkout(self.request.directory) && !is_in_checkout(&path.path) =>
+                {
+                    on_disk
+                }
                 // `up` sends the client's copy.
                 None if is_file && !is_database(&path.path) => return None,
                 None => Source::Volume {

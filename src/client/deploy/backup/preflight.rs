@@ -12,6 +12,7 @@ use orc_compose::record::definition::PRIVATE_DIR;
 use orc_compose::state::labels;
 use orc_host::backup::{Item, Manifest, ProjectDefinition};
 use orc_host::container::ContainerFilter;
+use orc_host::ingress::settings::RouteSettings;
 use orc_host::swarm::{STACK, SourceKind};
 use orc_host::volume::project_files::PathKind;
 use orc_terminal::out;
@@ -149,6 +150,7 @@ pub(super) async fn check(context: &ProjectContext<'_>, manifest: &Manifest) -> 
         }));
     }
     errors.extend(check_names(context).await);
+    errors.extend(check_routes(context).await?);
     errors.extend(check_paths(context).await);
     errors.extend(check_variables(context));
     Error::all(errors)
@@ -274,4 +276,52 @@ pub(super) fn check_encrypted(definition: &ProjectDefinition, starts: bool) -> R
         }
     }
     Ok(())
+}
+
+/// The proxy would refuse a route that another project has, but only after the data is swapped.
+async fn check_routes(context: &ProjectContext<'_>) -> Result<Vec<Error>> {
+    let project = context.project;
+    let wanted = Vec::from_iter(
+        project
+            .services
+            .values()
+            .filter_map(|service| RouteSettings::parse_all(service.route.as_ref()?).ok())
+            .flatten(),
+    );
+    let Some(ingress) = context.host.ingress().filter(|_| !wanted.is_empty()) else {
+        return Ok(Vec::new());
+    };
+    let (own, mut errors) = (
+        [project.name.clone(), orc_swarm::names::label(&project.name)],
+        Vec::new(),
+    );
+    for other in ingress.routes(false).await?.routes {
+        // The project or namespace precedes the last part of a name.
+        if other
+            .name
+            .rsplit('/')
+            .nth(1)
+            .is_some_and(|owner| own.iter().any(|name| name == owner))
+        {
+            continue;
+        }
+        let is_wanted = |url: &&String| {
+            let address = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
+            let (authority, path) = address.split_once('/').unwrap_or((address, ""));
+            wanted.iter().any(|route| {
+                route.headers.is_empty()
+                    && route.host.as_deref() == authority.split(':').next()
+                    && route.path.as_deref().unwrap_or_default().trim_matches('/')
+                        == path.trim_matches('/')
+            })
+        };
+        errors.extend(
+            other
+                .urls
+                .iter()
+                .find(is_wanted)
+                .map(|url| Error::conflict(format!("{url} is already routed to {}", other.name))),
+        );
+    }
+    Ok(errors)
 }

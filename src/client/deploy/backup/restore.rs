@@ -19,11 +19,13 @@ use orc_compose::job::request::{
 };
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
+use orc_compose::model::environment::Environment;
 use orc_compose::output::render;
 use orc_compose::plan::{BuildPolicy, Up};
 use orc_compose::record::Location;
 use orc_compose::record::definition::PRIVATE_DIR;
-use orc_host::backup::{self, Item, ItemKind, ProjectDefinition, Scope};
+use orc_docker_api::sources::is_in_checkout;
+use orc_host::backup::{self, Item, ItemKind, ProjectDefinition, Repository, Scope};
 use orc_host::journal::{Access, Entry};
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::snapshot::{Destination, Source};
@@ -36,7 +38,7 @@ use crate::backup::placement::{Placement, Planner, Request};
 use crate::backup::preflight::NOT_STARTABLE;
 use crate::backup::series::{Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
-use crate::backup::{guards, images, objects, preflight};
+use crate::backup::{external, guards, images, objects, preflight, undo};
 use crate::connection::Connection;
 use crate::context::ProjectContext;
 use crate::options::{RunOptions, environment};
@@ -49,9 +51,9 @@ const INCOMPLETE: &str =
 const MARKER_FILE: &str = ".orc-clone";
 
 pub struct Restore {
-    /// The project directory, which need not exist.
+    /// The project directory, which need not exist. See [`Self::is_temporary`].
     pub directory: PathBuf,
-    /// The user's own Compose files in it. They and the other read-only files are left as they are.
+    /// The Compose files that the project counts as deployed from, if not the one that this writes.
     pub files: Vec<PathBuf>,
     pub location: Option<Location>,
     pub force: bool,
@@ -66,13 +68,27 @@ pub struct Restore {
     /// For a verification: how long its services may take to become healthy. Its directory is temporary, and gets no data.
     pub verifies_within: Option<Duration>,
     pub options: RunOptions,
-    /// The project of `files`. The restored release gets its environment and its variables, such as S3 credentials.
-    pub checkout: Option<Box<Project>>,
+    /// For a restore under the project's own name: the backup's repository, and the environment that was selected.
+    pub origin: Option<(Repository, Option<Environment>)>,
     /// For a clone into an environment: the project that is deployed with the data, as by `up --build`.
     pub own: Option<Box<Project>>,
 }
 
 impl Restore {
+    /// Whether no container may mount the directory, so that writable paths stay where the project has them.
+    fn is_temporary(&self) -> bool {
+        is_in_checkout(&self.directory)
+    }
+
+    /// For messages about the next step.
+    fn place(&self) -> String {
+        if self.is_temporary() {
+            String::new()
+        } else {
+            format!(" in {}", self.directory.display())
+        }
+    }
+
     /// Whether this is a clone that its directory has no record of.
     fn is_new_clone(&self) -> bool {
         self.clone_id.is_some()
@@ -157,10 +173,12 @@ impl Restore {
         let request = Request {
             starts: self.start,
             directory: &self.directory,
-            is_users_directory: !self.files.is_empty() || self.clone_id.is_some(),
+            is_users_directory: self.own.is_some()
+                || self.is_temporary()
+                || self.clone_id.is_some(),
             is_new_clone: self.is_new_clone() || is_foreign,
             force: self.force,
-            needs_volumes: self.verifies_within.is_some(),
+            needs_volumes: self.verifies_within.is_some() || self.is_temporary(),
             only: pending
                 .iter()
                 .flat_map(|pending| &pending.only)
@@ -208,7 +226,7 @@ impl Restore {
             return guards::check_pod_security(context, images).await;
         };
         let origin = format!("{author} deployed this release with a kubeconfig");
-        if self.files.is_empty() {
+        if !self.is_temporary() {
             out::warning(&format!(
                 "{origin}: read its Compose file before you run `orc up` on it with your rights"
             ));
@@ -261,11 +279,10 @@ impl Restore {
         &self,
         context: &ProjectContext<'_>,
         is_resumed: bool,
+        sources: &[Source],
         install: impl Future<Output = Result<()>>,
     ) -> Result<()> {
-        let mut running = context.running(&context.observe().await?).await?.services;
-        running.retain(|_, service| service.is_up);
-        let services = Vec::from_iter(running.into_keys());
+        let services = undo::users(context, sources).await?;
         self.record(context, Phase::Replacing).await?;
         step(context, RestoreStep::Stop(services.clone()))
             .await
@@ -300,7 +317,7 @@ impl Restore {
                     && !(*is_file && placement.destination.source.volume_name().is_some())
             });
             if !is_installed
-                && (self.files.is_empty() || !kind(&directory.path(relative))?.has_content())
+                && (self.own.is_none() || !kind(&directory.path(relative))?.has_content())
             {
                 let merged = directory
                     .merge(
@@ -322,10 +339,18 @@ impl Restore {
         };
         preflight::check_encrypted(definition, self.start)?;
         fs::create_dir_all(&self.directory, 0o755)?;
-        let (directory, project) = (ProjectDirectory(&self.directory), self.load(definition)?);
         let location = self
-            .choose_location(connection, definition, &project)
+            .choose_location(connection, definition, &self.load(definition)?)
             .await?;
+        let mut definition = definition.clone();
+        if location == Location::Host {
+            external::make_own(&mut definition);
+        }
+        let (directory, definition, project) = (
+            ProjectDirectory(&self.directory),
+            &definition,
+            self.load(&definition)?,
+        );
         let context = select::open_at(connection, self.options, &project, location)
             .await?
             .keeping_lock();
@@ -336,6 +361,9 @@ impl Restore {
             .as_ref()
             .map(|journal| &journal.pending)
             .filter(|pending| !pending.only.is_empty());
+        if location == Location::Cluster && partly.is_none() && self.own.is_none() {
+            external::create_missing(&*context.services().await?, definition).await?;
+        }
         if self.start && partly.is_none() {
             let mut started = project.clone();
             started
@@ -365,15 +393,35 @@ impl Restore {
             )
             .await?;
         }
+        let sources = placements
+            .iter()
+            .map(|placement| placement.destination.source.clone());
+        let sources =
+            Vec::from_iter(sources.chain(claims.iter().map(|claim| Source::volume(&claim.name))));
         let claims = MountedClaims::prepare(connection, session, claims).await?;
         let install = async {
             claims.install(connection).await?;
             self.install_all(&context, definition, &placements, &staged)
                 .await
         };
+        let remember = async || match &self.journal {
+            Some(journal) => {
+                undo::remember(
+                    &context,
+                    journal,
+                    placements
+                        .iter()
+                        .map(|placement| (placement.node.clone(), placement.destination.clone()))
+                        .collect(),
+                )
+                .await
+            }
+            None => Ok(()),
+        };
         if let Some(pending) = partly {
+            remember().await?;
             return self
-                .replace_part(&context, pending.is_replacing, install)
+                .replace_part(&context, pending.is_replacing, &sources, install)
                 .await;
         }
         let images = images::fetch(connection, session).await?;
@@ -391,6 +439,7 @@ impl Restore {
         failpoint("restore", "copied");
 
         step(&context, RestoreStep::PauseSource).await?;
+        remember().await?;
         self.record(&context, Phase::Replacing).await?;
         let replaced = async {
             let paths = placements.iter().filter_map(|placement| {
@@ -418,7 +467,7 @@ impl Restore {
                 directory.remove_inside(path)?;
             }
             directory.write_files(definition)?;
-            if self.files.is_empty() {
+            if self.own.is_none() && !self.is_temporary() {
                 directory.write_compose_file(definition, self.clone_id.is_some())?;
             }
             let replicas = serde_json::from_value(session.manifest.replicas.clone())?;
@@ -458,8 +507,8 @@ impl Restore {
                 ));
             }
             out::note(&escape::line(&format!(
-                "The data is in place: start the project with `orc up` in {}",
-                self.directory.display()
+                "The data is in place: start the project with `orc up`{}",
+                self.place()
             )));
             return Ok(());
         }
@@ -502,12 +551,16 @@ impl Restore {
             author: definition.author.clone(),
             services: definition.images.keys().cloned().collect(),
             volumes: definition.volumes.clone(),
+            repository: self
+                .origin
+                .as_ref()
+                .map(|(repository, _)| repository.clone()),
         };
         let started = step(
             &context,
             RestoreStep::Start {
                 up: Box::new(options),
-                release: Some(release),
+                release: Some(release.into()),
                 logins,
             },
         )
@@ -515,16 +568,11 @@ impl Restore {
         if self.verifies_within.is_some() {
             return started;
         }
-        started.context(|| {
-            format!(
-                "the data is in place, but `orc up` in {} failed",
-                self.directory.display()
-            )
-        })?;
+        started.context(|| format!("the data is in place, but `orc up`{} failed", self.place()))?;
         out::note(&escape::line(&format!(
-            "Project {} is running from {}",
+            "Project {} is running{}",
             project.name,
-            self.directory.display()
+            self.place().replacen(" in ", " from ", 1)
         )));
         Ok(())
     }
@@ -552,10 +600,10 @@ impl Restore {
         let mut project = load(&options)
             .context(|| "load the project's definition")?
             .project;
-        if let Some(checkout) = &self.checkout {
-            project.selected.clone_from(&checkout.selected);
-            project.environment.clone_from(&checkout.environment);
-        }
+        project.selected = self
+            .origin
+            .as_ref()
+            .and_then(|(_, environment)| environment.clone());
         project.files = if self.files.is_empty() {
             vec![self.directory.join("compose.yaml")]
         } else {

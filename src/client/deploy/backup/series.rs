@@ -213,13 +213,41 @@ pub fn latest<'b>(backups: &'b [Backup], own: &Deployment, needs_own: bool) -> R
     }
 }
 
+/// Fails if `latest` has an item that was created anew since the last restore, because the user may want the old one.
+pub fn check_identities(backups: &[Backup], own: &Deployment, latest: &Backup) -> Result<()> {
+    let since = own.restored.as_ref().map(|restored| restored.time);
+    let earlier = backups.iter().filter(|backup| {
+        backup.series_id() == latest.series_id()
+            && backup.time < latest.time
+            && Some(backup.time) > since
+    });
+    // An identity begins with the last restore, which the host of an earlier backup may have made.
+    let changes = earlier.filter_map(|backup| {
+        let (path, _) = backup.identities.iter().find(|(path, old)| {
+            latest
+                .identities
+                .get(*path)
+                .is_some_and(|new| new != *old && new.split('/').next() == old.split('/').next())
+        })?;
+        Some((backup, path))
+    });
+    Error::all(changes.max_by_key(|(backup, _)| backup.time).map(|(before, path)| {
+        Error::invalid(format!(
+            "{path} was created anew after backup {} of {}, so the latest backup {} may lack its data: select one by its ID",
+            before.short_id(),
+            orc_kube::format_time(before.time),
+            latest.short_id()
+        ))
+    }))
+}
+
 /// The stored progress of one restore. While it replaces data, nothing is backed up or deployed.
 pub struct RestoreJournal {
     pub(super) pending: PendingRestore,
     pub(super) repository: backup::Location,
     /// What the deployment is afterwards, if that changes.
     outcome: Option<Deployment>,
-    subject: String,
+    pub(super) subject: String,
 }
 
 impl RestoreJournal {
@@ -300,7 +328,10 @@ impl RestoreJournal {
     ) -> Result<()> {
         update(connection, &self.subject, |stored| {
             if let Some(outcome) = self.outcome.as_ref().filter(|_| phase != Phase::Copying) {
-                stored.clone_from(outcome);
+                *stored = Deployment {
+                    restored: stored.restored.take(),
+                    ..outcome.clone()
+                };
             }
             stored.cluster = cluster;
             let entry = self.entry(phase);
@@ -342,6 +373,7 @@ mod tests {
             series: series(&id[..1]),
             is_manual: false,
             is_partial: id.ends_with('p'),
+            identities: BTreeMap::new(),
         }))
     }
 

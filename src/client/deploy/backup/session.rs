@@ -109,14 +109,23 @@ impl Session {
         })
     }
 
-    /// May be called once.
     pub(super) fn retain_items(&mut self, mut keep: impl FnMut(&mut Item) -> bool) {
         let all = std::mem::take(&mut self.manifest.items)
             .into_iter()
             .enumerate();
         (self.indexes, self.manifest.items) = all
-            .filter_map(|(index, mut item)| keep(&mut item).then_some((index, item)))
+            .filter_map(|(index, mut item)| keep(&mut item).then_some((self.index(index), item)))
             .unzip();
+    }
+
+    /// Drops the items that no service mounted, and returns their titles.
+    pub fn drop_left_behind(&mut self) -> Vec<String> {
+        let (left, mut titles) = (std::mem::take(&mut self.manifest.left_behind), Vec::new());
+        self.retain_items(|item| {
+            titles.extend(left.contains(&item.path).then(|| item.title()));
+            !left.contains(&item.path)
+        });
+        titles
     }
 
     fn index(&self, item: usize) -> usize {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::id::hex;
-use orc_base::{Context, Error, Id, Result, fs};
+use orc_base::{Context, Error, Result};
 use orc_compose::converge::hook;
 use orc_compose::job::request::Change;
 use orc_compose::load::sops;
@@ -21,10 +21,11 @@ use orc_terminal::{escape, out};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
+use crate::backup::directory::Scratch;
 use crate::backup::isolation::written_paths;
 use crate::backup::restore::Restore;
 use crate::backup::session::Session;
-use crate::backup::{clone, series};
+use crate::backup::{clone, external, series};
 use crate::connection::Connection;
 use crate::context::ProjectContext;
 use crate::options::RunOptions;
@@ -58,16 +59,13 @@ impl Verify<'_> {
         let turn = context.with_project(&turn).keeping_lock();
         turn.submit(Change::Lock { anywhere: false }).await?;
         remove_copy(context).await?;
-        let directory = std::env::temp_dir().join(format!("orc-verify-{}", Id::random().short()));
-        fs::create_dir_all(&directory, 0o700)?;
+        let scratch = Scratch::new(VERIFY_PREFIX)?;
         let mut failure = "could not be opened, or does not fit on the disk";
         let result = tokio::select! {
-            result = self.check(context, directory.join("project"), &mut failure) => Some(result),
+            result = self.check(context, scratch.0.join("project"), &mut failure) => Some(result),
             _ = tokio::signal::ctrl_c() => None,
         };
-        let removed = remove_copy(context)
-            .await
-            .and(fs::remove_dir_all(&directory));
+        let removed = remove_copy(context).await;
         let result =
             result.ok_or_else(|| Error::unavailable("the verification was interrupted"))?;
         let is_recorded = self.is_recorded && failure != NO_KEY;
@@ -101,6 +99,7 @@ impl Verify<'_> {
             needs_bytes: Some(self.backup.bytes),
         };
         let mut session = Session::open(connection.backups().await?, origin, None).await?;
+        session.drop_left_behind();
         *failure = "is partial";
         Error::all(session.manifest.missing.iter().map(Error::not_found))?;
         if let (None, Scope::Project(definition)) = (&self.backup.series, &session.manifest.scope) {
@@ -114,8 +113,10 @@ impl Verify<'_> {
         }
         *failure = "cannot be run in isolation";
         let (_, withheld) = clone::rewrite(&mut session.manifest, name)?;
+        clone::seal(&mut session.manifest);
         let mut hooks = Vec::new();
         if let Scope::Project(definition) = &mut session.manifest.scope {
+            external::make_own(definition);
             seal(definition);
             for (service, written) in members_mut(&mut definition.compose, "/services") {
                 match BackupHooks::parse(&written[BACKUP])?.filter(|found| found.verify.is_some()) {
@@ -134,7 +135,7 @@ impl Verify<'_> {
         }
         *failure = "did not restore to a healthy project";
         let restore = Restore {
-            checkout: None,
+            origin: None,
             own: None,
             directory,
             files: Vec::new(),
@@ -186,17 +187,14 @@ impl Verify<'_> {
     }
 }
 
-/// Leaves a clone no way in or out, and makes it yield CPU and memory to the live project.
+/// Leaves a sealed clone no way in either, and makes it yield CPU and memory to the live project.
 fn seal(definition: &mut ProjectDefinition) {
     let compose = &mut definition.compose;
-    compose["networks"]["default"] = json!({});
+
     for (_, network) in members_mut(compose, "/networks") {
         *network = json!({ "internal": true });
     }
     for (_, service) in members_mut(compose, "/services") {
-        if matches!(service["network_mode"].as_str(), Some("bridge" | "default")) {
-            remove(service, &["network_mode"]);
-        }
         remove(
             service,
             &[

@@ -2,17 +2,12 @@
 //!
 //! The project's record has the protection too, so it holds however the project is selected.
 
-use std::collections::BTreeMap;
-
 use orc_base::{Error, Kind, Result};
 use orc_compose::job::request::{Change, Query};
-use orc_compose::model::Project;
-use orc_compose::model::environment::Environment;
 use orc_compose::record::Record;
 use orc_terminal::{escape, prompt, terminal};
 
 use crate::context::ProjectContext;
-use crate::options;
 
 /// The command itself reports a damaged record, and rebuilds it.
 async fn read(context: &ProjectContext<'_>) -> Result<Record> {
@@ -55,23 +50,6 @@ pub async fn check_selected(context: &ProjectContext<'_>) -> Result<()> {
             context.project.name, last.name, own.name
         ))
     }))
-}
-
-/// The variables for the secrets of a recorded revision. Those of one environment must not stand in for another's.
-pub(crate) fn variables(own: &Project, last: Option<&Environment>) -> BTreeMap<String, String> {
-    let mut variables = options::environment();
-    if let Some(last) = last {
-        variables.insert("COMPOSE_DISABLE_ENV_FILE".into(), "true".into());
-        if own
-            .selected
-            .as_ref()
-            .is_none_or(|own| own.name != last.name)
-        {
-            return variables;
-        }
-    }
-    variables.extend(own.environment.clone());
-    variables
 }
 
 /// Returns `Ok` if the command may go on. `effect` continues "this command".

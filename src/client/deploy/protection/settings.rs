@@ -1,4 +1,4 @@
-//! Reads the backup settings that only the client has, and carries the current ones into a restored project.
+//! Reads the backup settings that only the client has.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,14 +8,11 @@ use orc_compose::load::sops;
 use orc_compose::model::Project;
 use orc_compose::model::protection::{BACKUP, STANDBY};
 use orc_compose::output::render::{self, Format};
-use orc_compose::record::backup::settings as settings_of;
-use orc_compose::record::definition::PRIVATE_DIR;
 use orc_compose::record::{Location, Revision};
 use orc_host::backup::{self, Policy, ProjectDefinition, Repository, S3Credentials, Scope};
 use serde_json::Value;
 
 use crate::context::ProjectContext;
-use crate::protection::environment;
 use crate::submit::gather::with_files;
 
 const MAX_PASSWORD_BYTES: u64 = 64 << 10;
@@ -72,41 +69,6 @@ pub fn repository(
     })
 }
 
-/// The project as it was last deployed, which is what its data belongs to.
-pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
-    // It has the deployed secrets, and this shell may have others.
-    if let Some(policy) = stored_policy(context).await? {
-        return Ok(policy.scope);
-    }
-    let record = context.record().await?;
-    let variables = environment::variables(context.project, record.environment.as_ref());
-    let (project, last) = (
-        context.project,
-        record
-            .revisions
-            .into_iter()
-            .rfind(Revision::is_deployable_file),
-    );
-    let has_files = !project.files.is_empty();
-    if has_files
-        && last.as_ref().is_none_or(|last| {
-            render::render(project, Format::Yaml, &[], true).is_ok_and(|text| text == last.text)
-        })
-    {
-        return scope(context);
-    }
-
-    // Another user's revision could name any of this user's files as a secret.
-    match last.filter(|last| last.author.is_none() && last.working_dir.is_dir()) {
-        Some(last) => scope(&context.with_project(&last.definition(&project.name, &variables)?)),
-        None if has_files => scope(context),
-        None => Err(Error::not_found(format!(
-            "the files of project {} were not found: run the command in its directory",
-            project.name
-        ))),
-    }
-}
-
 /// `None` also for a connection that has no backups.
 async fn stored_policy(context: &ProjectContext<'_>) -> Result<Option<Policy>> {
     if !context.connection.has_operations() || context.connection.is_scoped() {
@@ -128,49 +90,6 @@ pub fn refuse_in_stack(project: &Project) -> Result<()> {
         return Err(Error::unsupported(format!(
             "{BACKUP} and {STANDBY} are not supported in a stack: use `orc up --cluster`, or remove them"
         )));
-    }
-    Ok(())
-}
-
-/// Gives a restored project the settings of the user's Compose file, so that an old backup does not turn off the
-/// protection that was added since.
-pub fn keep_current(definition: &mut ProjectDefinition, own: &Project) -> Result<()> {
-    let set = |parent: Option<&mut Value>, key: &str, value: Value| match parent
-        .and_then(Value::as_object_mut)
-    {
-        Some(members) if value.is_null() => drop(members.remove(key)),
-        Some(members) => drop(members.insert(key.to_owned(), value)),
-        None => {}
-    };
-    // On a new host, the password file may have to come from the backup.
-    if settings_of(own)?.is_none_or(|settings| settings.password_file.exists()) {
-        if let Some(path) = definition.compose[BACKUP]["password_file"].as_str()
-            && own.resolve_path(path.as_ref()).exists()
-        {
-            definition.files.remove(path);
-        }
-        // It may be in a directory that the restore replaces.
-        let mut current = describe(own, false)?;
-        let password = current.compose[BACKUP]["password_file"]
-            .as_str()
-            .filter(|path| !path.starts_with(PRIVATE_DIR));
-        definition
-            .files
-            .extend(password.and_then(|path| current.files.remove_entry(path)));
-        set(
-            Some(&mut definition.compose),
-            BACKUP,
-            render::value(own, &[BACKUP]),
-        );
-    }
-    for key in own.volumes.keys() {
-        for setting in [STANDBY, BACKUP] {
-            set(
-                definition.compose.pointer_mut(&format!("/volumes/{key}")),
-                setting,
-                render::value(own, &["volumes", key, setting]),
-            );
-        }
     }
     Ok(())
 }
@@ -198,8 +117,34 @@ pub(crate) fn describe(project: &Project, cluster: bool) -> Result<ProjectDefini
     })
 }
 
-fn scope(context: &ProjectContext<'_>) -> Result<Scope> {
-    Ok(Scope::Project(
-        describe(context.project, context.location == Location::Cluster)?.into(),
-    ))
+/// What a backup of the project covers, besides the release that the daemon finds in its record.
+pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
+    if let Some(policy) = stored_policy(context).await? {
+        return Ok(policy.scope);
+    }
+    let (project, is_on_cluster) = (context.project, context.location == Location::Cluster);
+    // Another user's revision could name any of this user's files as a secret.
+    let last = context
+        .record()
+        .await?
+        .revisions
+        .into_iter()
+        .rfind(|last| last.is_deployable_file() && last.author.is_none());
+    // The record of an earlier release lacks the secrets.
+    let is_own = |last: &Revision| {
+        render::render(project, Format::Yaml, &[], true).is_ok_and(|text| text == last.text)
+    };
+    let definition = match last.filter(|last| !is_own(last)) {
+        Some(last) => {
+            orc_compose::record::backup::describe(&last.definition(&project.name)?, is_on_cluster)?
+        }
+        None if !project.files.is_empty() => describe(project, is_on_cluster)?,
+        None => {
+            return Err(Error::not_found(format!(
+                "project {} has no recorded release: run the command in its directory",
+                project.name
+            )));
+        }
+    };
+    Ok(Scope::Project(definition.into()))
 }

@@ -134,7 +134,7 @@ impl<'a> Checkout<'a> {
     }
 
     /// Loads the project as `orc up` in its directory would, but with only the source's variables.
-    pub fn load(&self, commit: &str, was_deployed: bool) -> Result<Loaded> {
+    pub fn load(&self, commit: &str) -> Result<Loaded> {
         let Job {
             source, secrets, ..
         } = self.job;
@@ -172,7 +172,6 @@ impl<'a> Checkout<'a> {
             environment,
             working_dir: directory,
             defer_checks: true,
-            was_deployed,
             ..LoadOptions::default()
         };
         let mut loaded = load::load_from(&options, self)?;
@@ -201,8 +200,12 @@ impl<'a> Checkout<'a> {
         context: &ProjectContext<'_>,
     ) -> Result<BTreeSet<String>> {
         let observed = &context.observe().await?;
+        // A revision has the paths of the checkout that deployed it, which may be another manager's.
+        let mut roots = context.project.working_dir.ancestors();
         let around = Surroundings {
-            root: &self.root,
+            root: roots
+                .find(|root| root.ends_with(CHECKOUT_DIR))
+                .unwrap_or(&self.root),
             files: &LocalFiles,
             observed,
             data: &context.survey().await?.0,

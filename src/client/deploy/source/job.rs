@@ -20,9 +20,6 @@ use crate::source::checkout::Checkout;
 use crate::source::export::export;
 use crate::source::release::{Release, check_environment};
 
-/// A force push can take a commit away, which a rollback still needs for its secrets.
-const KEPT_COMMITS: usize = 5;
-
 /// Fails only if the job should be repeated.
 pub async fn run(connection: &dyn Connection, options: RunOptions, job: &Job) -> Result<()> {
     let checkout = &Checkout::new(job)?;
@@ -45,17 +42,8 @@ pub async fn run(connection: &dyn Connection, options: RunOptions, job: &Job) ->
 async fn fetch(checkout: &Checkout<'_>, cache: &Cache) -> Result<Report> {
     let (commit, _) = git::fetch_commit(cache, &checkout.repository).await?;
     let source = &checkout.job.source;
-    let released = source
-        .runs
-        .iter()
-        .rev()
-        .filter(|run| run.status == Status::Succeeded);
-    let mut kept = Vec::from_iter(
-        released
-            .filter_map(|run| run.commit.as_ref())
-            .take(KEPT_COMMITS),
-    );
-    kept.extend(
+    // The next run compares its directories with those of the deployed one.
+    let kept = Vec::from_iter(
         source
             .deployed
             .iter()
@@ -79,7 +67,7 @@ async fn probe(
     let fetched = fetch(checkout, cache).await?;
     let commit = fetched.commit.as_deref().unwrap_or_default();
     export(checkout, cache, commit).await?;
-    let mut loaded = checkout.load(commit, false)?;
+    let mut loaded = checkout.load(commit)?;
     loaded
         .warnings
         .retain(|warning| warning.contains(UNSET_VARIABLE));

@@ -193,9 +193,9 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         result
     }
 
-    pub(super) async fn load(&self, commit: &str, was_deployed: bool) -> Result<Project> {
+    async fn load(&self, commit: &str) -> Result<Project> {
         (self.switch)(commit).await?;
-        let loaded = self.checkout.load(commit, was_deployed)?;
+        let loaded = self.checkout.load(commit)?;
         out::warnings(&loaded.warnings);
         Ok(loaded.project)
     }
@@ -222,7 +222,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
                     last.status != Status::Blocked || last.commit.as_deref() == Some(commit)
                 }));
         out::note(&format!("Deploying commit {commit}"));
-        let project = self.load(commit, false).await?;
+        let project = self.load(commit).await?;
         let (mut context, name) = (self.context.with_project(&project), &project.name);
         let blocked = |message: String| {
             out::note(&format!("The commit {}", escape::line(&message)));
@@ -302,7 +302,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         else {
             return Err(unexpected_reply());
         };
-        hazards.extend(hazards::find(&project, &data));
+        hazards.extend(hazards::replaced_files(&project, &data));
         if !hazards.is_empty() && !allow_empty_volumes {
             out::warnings(&hazards);
             return blocked(format!(
@@ -373,7 +373,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             fingerprints(commit).await?,
         );
         // This puts the source's own files back.
-        self.checkout.load(commit, false)?;
+        self.checkout.load(commit)?;
         let changed = directories
             .iter()
             .zip(new)

@@ -2,11 +2,10 @@
 
 use orc_base::Result;
 use orc_compose::job::request::Replay;
-use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::Up;
-use orc_compose::record::{Revision, untrusted};
-use orc_docker_api::sources::{Action, Deployed, Report, Request, Status, is_in_checkout};
+use orc_compose::record::Revision;
+use orc_docker_api::sources::{Action, Deployed, Report, Request, Status};
 use orc_terminal::out;
 
 use crate::context::ProjectContext;
@@ -15,7 +14,7 @@ use crate::source::release::{Phase, Release, latest, log_error};
 use crate::{commands, select};
 
 impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
-    /// A revision has no secrets, so they come from its newest commit, or else from the deployed one.
+    /// The newest commit of a revision comes first, and the deployed one stands in.
     fn commits<'r>(&'r self, revision: &'r Revision) -> impl Iterator<Item = &'r String> {
         let deployed = self.checkout.job.source.deployed.iter();
         let own = deployed
@@ -26,54 +25,20 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             .chain(deployed.map(|deployed| &deployed.commit))
     }
 
-    /// Only if the alternative is an outage may the secrets of another commit stand in.
-    async fn checkout_of(&self, revision: &Revision, is_restore: bool) -> Result<Project> {
-        let needs_own = !is_restore && revision.file()?.get("secrets").is_some();
-        for commit in self
-            .commits(revision)
-            .filter(|_| is_in_checkout(&revision.working_dir))
-        {
-            match self.load(commit, true).await {
-                Ok(project) => return Ok(project),
-                Err(error) if needs_own => {
-                    return Err(error.within(format!("read the secrets of commit {commit:.12}")));
-                }
-                Err(error) => out::warning(&format!(
-                    "cannot use the secrets of commit {commit:.12}: {error}"
-                )),
-            }
-        }
-        let mut project = self.context.project.clone();
-        project.working_dir.clone_from(&revision.working_dir);
-        // A user deployed it, and has probably given the source the same variables.
-        if let Ok(failed) = self.checkout.load("", true) {
-            (project.environment, project.selected) =
-                (failed.project.environment, failed.project.selected);
-        }
-        Ok(project)
-    }
-
     pub(super) async fn replay(
         &self,
         revision: &Revision,
         request: &Request,
         phase: &mut Phase,
     ) -> Result<Report> {
-        let project = self
-            .checkout_of(revision, request.revision.is_none())
-            .await?;
+        let project = self.context.project;
         // A failed release may have moved the project.
-        let location = select::open(
-            self.context.connection,
-            self.context.options,
-            &project,
-            None,
-        )
-        .await?
-        .location;
+        let location = select::open(self.context.connection, self.context.options, project, None)
+            .await?
+            .location;
         let context = &ProjectContext {
             location,
-            ..self.context.with_project(&project)
+            ..self.context.clone()
         };
         let options = Up {
             wait: true,
@@ -82,7 +47,10 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         };
         // Only the restore after a failure returns to what ran a moment ago.
         if request.revision.is_some() {
-            let missing = self.checkout.missing_grants(context).await?;
+            let missing = self
+                .checkout
+                .missing_grants(&context.with_project(&revision.definition(&project.name)?))
+                .await?;
             if !missing.is_empty() {
                 return Ok(Report::new(
                     Status::Blocked,
@@ -144,7 +112,7 @@ async fn roll_back(context: &ProjectContext<'_>, revision: &Revision, up: Up) ->
         Err(error) => error,
         done => return done,
     };
-    let project = untrusted::definition(revision, &context.project.name)?;
+    let project = revision.definition(&context.project.name)?;
     let running = context.running(&context.observe().await?).await?;
     let (one_shot, others): (Vec<_>, Vec<_>) = project
         .services

@@ -43,7 +43,7 @@ pub(super) fn of(project: &Project) -> BTreeMap<PathBuf, FileRevision> {
     all
 }
 
-fn read(root: &Path, excluded: &[PathBuf]) -> Option<FileRevision> {
+pub(super) fn read(root: &Path, excluded: &[PathBuf]) -> Option<FileRevision> {
     let (mut pending, mut files) = (
         Vec::from_iter(root.exists().then(|| root.to_owned())),
         BTreeMap::new(),

@@ -1,6 +1,6 @@
 //! Reads what a job has to know about the client's files. The daemon gets the content of the project's own paths only.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use orc_archive::project::{Source, kind};
@@ -9,8 +9,11 @@ use orc_compose::job::request::{Change, Query, RestoreStep};
 use orc_compose::load::seccomp;
 use orc_compose::model::Project;
 use orc_compose::model::paths::{Answers, Encoded, Paths, Question, Stat, Tree};
-use orc_compose::record::backup;
+use orc_compose::record::paths::{is_database, writable_roots};
+use orc_compose::record::{FileRevision, backup, secrets};
 use orc_host::container::MAX_GIVEN_FILE;
+
+use crate::submit::digests;
 
 /// How much a change needs from the start. A job can always ask for more about paths.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
@@ -60,6 +63,8 @@ pub(super) struct Checkout {
     pub(super) is_remote: bool,
     directories: BTreeSet<PathBuf>,
     own: BTreeSet<PathBuf>,
+    /// Those that services write to.
+    data: BTreeSet<PathBuf>,
 }
 
 impl Checkout {
@@ -73,6 +78,12 @@ impl Checkout {
             paths.extend(sources.filter(|path| path.starts_with(directory)));
             paths.extend(
                 seccomp::profile_path(service).map(|path| project.resolve_path(path.as_ref())),
+            );
+            read.extend(
+                secrets::of_routes(service)
+                    .keys()
+                    .filter_map(|name| secrets::file(project, name))
+                    .map(Path::to_owned),
             );
             for (references, sources) in [
                 (&service.secrets, &project.secrets),
@@ -108,6 +119,9 @@ impl Checkout {
             .collect();
         self.directories.insert(directory.clone());
         self.own.append(&mut paths);
+        if self.is_remote && depth >= Depth::Files {
+            self.data.append(&mut writable_roots(project, [].into()));
+        }
         questions
     }
 
@@ -193,6 +207,11 @@ impl Checkout {
             stat.real_path = os::canonicalize(path).ok().map(os::daemon_path);
             // Hosts made from one disk image have the same device and inode numbers.
             stat.id = os::file_id(&metadata).filter(|_| !self.is_remote);
+            stat.digest = self
+                .data
+                .contains(path)
+                .then(|| digests::read(path, &[])?.digest)
+                .flatten();
             // Git keeps an empty directory only through a file such as `.gitkeep`.
             stat.has_visible_files = path.read_dir().map_or(true, |entries| {
                 entries
@@ -208,6 +227,29 @@ pub(super) fn fingerprint(source: &Source) -> Result<String> {
     source
         .fingerprint()
         .context(|| format!("read {}", source.path.display()))
+}
+
+/// For the daemon: what its own machine has at the paths of a revision, which containers mount live.
+pub fn mounted(project: &Project) -> (Answers, BTreeMap<PathBuf, FileRevision>) {
+    let (mut checkout, mut answers) = (Checkout::default(), Answers::default());
+    let files = writable_roots(project, [].into())
+        .into_iter()
+        .filter(|path| path.is_file() && !is_database(path));
+    let trees = files.flat_map(|path| {
+        [false, true].map(|as_root| Tree {
+            path: path.clone(),
+            as_root,
+            ..Tree::default()
+        })
+    });
+    for question in checkout
+        .add(project, Depth::Release)
+        .into_iter()
+        .chain(trees.map(Question::Fingerprint))
+    {
+        checkout.answer(question, &mut answers);
+    }
+    (answers, digests::of(project))
 }
 
 /// Calls a function that reads through [`Project::paths`], on the client.

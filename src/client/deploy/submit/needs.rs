@@ -13,12 +13,11 @@ use orc_compose::job::definition::{Definition, Local};
 use orc_compose::job::need::{Consent, Inputs, Need};
 use orc_compose::job::request::{Change, Request};
 use orc_compose::model::Project;
-use orc_compose::model::environment::Environment;
 use orc_compose::model::paths::Tree;
 use orc_compose::model::provider::ProviderOutputs;
 use orc_compose::plan::Plan;
 use orc_compose::plan::client_steps::ClientStep;
-use orc_compose::record::{Revision, backup};
+use orc_compose::record::backup;
 use orc_host::Host;
 use orc_host::image::{ImportSource, ImportTar};
 use orc_host::image_owner::FILES_COMMENT;
@@ -29,7 +28,7 @@ use orc_terminal::{out, prompt, terminal};
 
 use crate::context::ProjectContext;
 use crate::from_docker::hint;
-use crate::options::RunOptions;
+use crate::options::{self, RunOptions};
 use crate::programs::{self, LocalPrograms};
 use crate::protection::{environment, settings};
 use crate::scoped::dial;
@@ -127,14 +126,11 @@ impl<'a> Supplier<'a> {
                     .await
                     .map(|login| (image, login)),
             ),
-            Need::Revision {
-                revision,
-                directory,
-                environment,
-            } => {
-                let project = self.load(&revision, &directory, environment.as_ref())?;
-                let definition = self.define(&project, Depth::Release, inputs).await?;
-                inputs.revisions.insert(revision.number, definition);
+            Need::Programs(revision) => {
+                revision.check_trusted()?;
+                let mut project = revision.definition(&context.project.name)?;
+                project.environment = options::environment();
+                inputs.programs.extend(programs::find_all(&project).await);
                 self.revisions.insert(revision.number, project);
             }
             Need::Steps {
@@ -189,18 +185,6 @@ impl<'a> Supplier<'a> {
             }
         }
         Ok(())
-    }
-
-    fn load(
-        &self,
-        revision: &Revision,
-        directory: &Path,
-        last: Option<&Environment>,
-    ) -> Result<Project> {
-        let own = self.context.project;
-        revision
-            .in_directory(&self.checkout.native(directory))?
-            .definition(&own.name, &environment::variables(own, last))
     }
 
     /// The daemon as an editor of the project's namespace has it, without the user's logins.

@@ -114,8 +114,9 @@ impl<'a> Screen<'a> {
         let is_quiet = matches!(self.options.progress, Mode::Quiet | Mode::Json);
         match &message {
             Message::Warning(text) => out::warning(text),
-            Message::Notice(Notice::CrossBuild { .. } | Notice::DefaultRestarts(_)) if is_quiet => {
-            }
+            Message::Notice(
+                Notice::CrossBuild { .. } | Notice::DefaultRestarts(_) | Notice::RestoredSecrets(_),
+            ) if is_quiet => {}
             Message::Notice(Notice::NothingToKill) if !self.options.events.as_docker => {}
             Message::Notice(notice) => print(self.project, notice),
         }
@@ -198,8 +199,8 @@ pub(crate) fn print(project: &str, notice: &Notice) {
             earlier.display()
         ),
         Notice::KeptData { source, volume } => format!("Kept what {source} had in volume {volume}"),
-        Notice::BackupsUnscheduled => {
-            format!("Backups of project {project} are no longer scheduled")
+        Notice::RestoredSecrets(names) => {
+            format!("Returning to the earlier value of {}", names.join(", "))
         }
         Notice::SourcePaused => format!(
             "Paused the source of project {project}: `orc source sync {project}` resumes it"

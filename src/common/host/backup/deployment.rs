@@ -3,13 +3,14 @@
 //! Each deployment of a subject writes its own series. Taking a series over raises its generation, which stops
 //! the previous writer if that ever returns.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::policy::Location;
 use crate::journal::{Access, Entry, PendingRestore};
+use crate::volume::snapshot::Destination;
 
 /// A snapshot in a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +30,9 @@ pub struct Backup {
     /// See [`super::Manifest::missing`].
     #[serde(default)]
     pub is_partial: bool,
+    /// The identity of each item that services write, by its [path](super::Item::path). One that is created anew has another.
+    #[serde(default)]
+    pub identities: BTreeMap<String, String>,
 }
 
 impl Backup {
@@ -56,7 +60,7 @@ pub struct Series {
     pub generation: u32,
 }
 
-/// What a host or cluster stores about the backups of one subject. Unlike a policy, it outlives `down`.
+/// What a host or cluster stores about the backups of one subject. It outlives its policy.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Deployment {
@@ -70,6 +74,25 @@ pub struct Deployment {
     pub copy_of: Option<(Location, Backup)>,
     pub journal: Option<Entry>,
     pub verification: Verification,
+    /// It has a schedule, and nobody has ended that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_scheduled: bool,
+    /// The last restore in place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored: Option<Restored>,
+}
+
+/// What it takes to undo a restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    pub time: Time,
+    pub backup: String,
+    /// The revision that ran before, unless only data was restored.
+    pub revision: Option<u64>,
+    /// The data that it has replaced, with its node. [`Destination::keep_as`] has it now.
+    pub replaced: Vec<(String, Destination)>,
+    /// The anonymous volumes that the replicas had, as in a [`super::Manifest`].
+    pub replicas: serde_json::Value,
 }
 
 /// The outcome of `backup verify`.

@@ -64,6 +64,9 @@ pub struct ProjectDefinition {
     /// The user who deployed it with a kubeconfig. It never runs with more rights than that gives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
+    /// The contents of the external secrets and configs that its services use, by `secrets.KEY` or `configs.KEY`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub external: BTreeMap<String, ProjectFile>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,6 +114,9 @@ pub struct Manifest {
     /// A message for each piece of data that is neither among `items` nor excluded. With any, the backup is partial.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
+    /// The paths of the items that no service mounts any more. Only a restore that names one takes it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub left_behind: BTreeSet<String>,
 }
 
 /// 0.3.0 would ignore `author` and restore with an administrator's rights, so it must fail to read such a manifest.

@@ -63,6 +63,9 @@ pub struct PolicyStatus {
     pub missing: Vec<String>,
     /// Why no backups are made.
     pub paused: Option<String>,
+    /// The project was removed with its volumes, so the schedule waits for its return.
+    #[serde(default)]
+    pub is_idle: bool,
     pub last_verified: Option<Time>,
     pub verify_error: Option<String>,
 }

@@ -96,7 +96,7 @@ pub struct SnapshotInfo {
 }
 
 /// Where [`Snapshots::install_replica`] puts the data.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {
     pub source: Source,
     /// The replica holds one file, and `source` names a file.

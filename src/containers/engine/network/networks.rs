@@ -316,6 +316,7 @@ fn apply_option(model_spec: &mut model::NetworkSpec, key: &str, value: &str) -> 
         }
         "com.docker.network.bridge.name" => model_spec.bridge_name = Some(value.into()),
         "com.docker.network.bridge.enable_ip_masquerade" => model_spec.masquerade = parse_bool()?,
+        orc_host::network::OUTBOUND_OPTION => model_spec.sealed = !parse_bool()?,
         "com.docker.network.bridge.enable_icc" => model_spec.isolated = !parse_bool()?,
         "com.docker.network.bridge.host_binding_ipv4" => {
             let address: Ipv4Addr = value.parse().map_err(|_| invalid())?;

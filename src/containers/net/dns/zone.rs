@@ -504,6 +504,7 @@ mod tests {
                         mtu: 1500,
                         bridge: format!("br{index}"),
                         underlay: None,
+                        sealed: false,
                         masquerade: true,
                         ipv6: None,
                         reserved: vec![],

@@ -12,7 +12,7 @@
 //! - The client's address is preserved, except where replies would not come back: for this host via
 //!   127.0.0.1, and for a container that reaches its own network through the host (hairpin). Pods are routed,
 //!   so only a pod that reaches itself is masqueraded.
-//! - Internal networks have no egress, and reach nothing on the host but their DNS server.
+//! - Internal and sealed networks have no egress, and reach nothing on the host but their DNS server.
 //! - Unless it is allowed to forward, a container cannot spoof source addresses, ARP or neighbour
 //!   advertisements, or advertise itself as a router.
 //!
@@ -207,7 +207,7 @@ fn pods<'a>(
     ))
 }
 
-fn network_sets(input: &RenderInput<'_>, version: &IpVersion) -> [Set; 4] {
+fn network_sets(input: &RenderInput<'_>, version: &IpVersion) -> [Set; 5] {
     let networks = || input.networks.values();
     let outgoing = networks().filter(|network| network.masquerade && !network.internal);
     [
@@ -221,6 +221,14 @@ fn network_sets(input: &RenderInput<'_>, version: &IpVersion) -> [Set; 4] {
             &[Type::Interface],
             networks()
                 .filter(|network| network.internal)
+                .map(|network| vec![bridge(network)])
+                .collect(),
+        ),
+        Set::from_keys(
+            "no_egress",
+            &[Type::Interface],
+            networks()
+                .filter(|network| network.internal || network.sealed)
                 .map(|network| vec![bridge(network)])
                 .collect(),
         ),
@@ -414,7 +422,7 @@ fn filter_chains(version: &IpVersion) -> [Chain; 3] {
                     InSet(vec![InInterface, OutInterface], ALLOWED_PAIRS_SET.into()),
                     accept(),
                 ],
-                vec![InSet(vec![InInterface], "internal".into()), drop()],
+                vec![InSet(vec![InInterface], "no_egress".into()), drop()],
                 vec![InSet(vec![OutInterface], "internal".into()), drop()],
                 vec![
                     InSet(vec![OutInterface], "bridges".into()),
@@ -430,7 +438,7 @@ fn filter_chains(version: &IpVersion) -> [Chain; 3] {
             HookPoint::Input,
             0,
             vec![vec![
-                InSet(vec![InInterface], "internal".into()),
+                InSet(vec![InInterface], "no_egress".into()),
                 Statement::Verdict(Verdict::Goto("from_internal".into())),
             ]],
         ),
@@ -608,6 +616,7 @@ mod tests {
             mtu: 1500,
             bridge: format!("orc-{name}"),
             underlay: None,
+            sealed: false,
             masquerade: true,
             ipv6: None,
             reserved: vec![],

@@ -116,6 +116,7 @@ fn network(name: &str, third_octet: u8, ipv6: bool) -> Network {
         ip_range: None,
         gateway: [10, 0, third_octet, 1].into(),
         mtu: 1500,
+        sealed: false,
         masquerade: true,
         ipv6: ipv6.then(|| IpamConfig {
             subnet: format!("fd00:{third_octet}::/64").parse().unwrap(),

@@ -1,4 +1,5 @@
-//! Compares a backup with what the project writes: each mount is among its items, excluded, or named as missing.
+//! Compares a backup with what the project writes: each mount, and all that it once wrote, is among its
+//! items, excluded, or named as missing.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,14 +11,14 @@ use orc_compose::state::labels;
 use orc_host::backup::{Item, ItemKind, Manifest};
 use orc_host::container::Mount;
 use orc_host::swarm::slot_volumes::normalize;
-use orc_host::swarm::volumes::local_volume;
+use orc_host::swarm::volumes::{ClusterVolume, local_volume};
 use orc_host::volume::project_files::{FILE_VOLUME, PathKind, is_project_volume};
 use orc_host::volume::snapshot::Source;
 use orc_host::volume::{VolumeSpec, is_data_path};
 
 use crate::inventory::gaps;
 use crate::inventory::project::{ProjectState, contains};
-use crate::inventory::volumes::claim_item;
+use crate::inventory::volumes::{claim_item, cluster_items, item};
 use crate::progress::Reporter;
 
 struct Coverage<'a> {
@@ -44,7 +45,7 @@ pub(crate) async fn complete(
         host_paths,
         claims: BTreeSet::new(),
     };
-    let mut missing = this.add_claims().await?;
+    let (mut missing, mut left) = (this.add_claims().await?, Vec::new());
     for (service, spec) in &state.specs {
         for mount in &spec.mounts {
             missing.extend(
@@ -60,7 +61,7 @@ pub(crate) async fn complete(
             && !state.specs.contains_key(service)
         {
             missing.extend(
-                this.check_recorded(data)
+                this.check_recorded(data, &mut left)
                     .await?
                     .map(|text| format!("service {service}: {text}")),
             );
@@ -68,9 +69,7 @@ pub(crate) async fn complete(
             && !this.is_covered(data)
             && this.exists(data).await
         {
-            reporter.warn(format!(
-                "{data} is not copied, because no service mounts it any more"
-            ));
+            left.push(data);
         }
     }
     let active = state
@@ -92,15 +91,37 @@ pub(crate) async fn complete(
             missing.insert(format!("volume {volume} no longer exists"));
         }
     }
-    missing.extend(this.check_unlisted(reporter));
+    let mut unlisted = Vec::new();
+    missing.extend(this.check_unlisted(&mut unlisted));
     missing.extend(this.check_undeployed().await?);
     missing.extend(gaps::secrets(state).await?);
     missing.extend(gaps::read_only_paths(state));
+    let mounted = BTreeSet::from_iter(this.items.iter().map(|item| item.path.clone()));
+    for data in left {
+        // A clone has no use for it.
+        if host_paths
+            || !this.is_covered(data) && !this.add_left_behind(data, &mut manifest.missing).await?
+        {
+            reporter.warn(format!(
+                "{data} is not copied, because no service mounts it any more"
+            ));
+        }
+    }
+    if !host_paths {
+        this.items
+            .extend(cluster_items(state.daemon, &unlisted, &mut manifest.missing).await?);
+    }
+    manifest.left_behind = this
+        .items
+        .iter()
+        .map(|item| item.path.clone())
+        .filter(|path| !mounted.contains(path))
+        .collect();
     manifest.missing.extend(missing);
     Ok(())
 }
 
-impl Coverage<'_> {
+impl<'a> Coverage<'a> {
     /// Returns what is missing.
     async fn add_claims(&mut self) -> Result<BTreeSet<String>> {
         let (daemon, project) = (self.state.daemon, self.state.project);
@@ -144,7 +165,7 @@ impl Coverage<'_> {
     }
 
     /// A release from a kubeconfig does not write the inventory, so only the cluster knows the volumes that it has left.
-    fn check_unlisted(&self, reporter: &Reporter) -> Vec<String> {
+    fn check_unlisted(&self, left: &mut Vec<&'a ClusterVolume>) -> Vec<String> {
         let (state, project, mut missing) = (self.state, self.state.project, Vec::new());
         let is_known = |name: &str| {
             let is_listed =
@@ -172,12 +193,69 @@ impl Coverage<'_> {
                     "service {service}: volume {name} is not copied, because the service is removed"
                 ));
             } else if service.is_some() || copy.project == project.name {
-                reporter.warn(format!(
-                    "volume {name} is not copied, because no service mounts it any more"
-                ));
+                left.push(copy);
             }
         }
         missing
+    }
+
+    /// Adds data that the project once wrote. Returns whether that is possible.
+    async fn add_left_behind(
+        &mut self,
+        data: &DataMount,
+        missing: &mut Vec<String>,
+    ) -> Result<bool> {
+        let state = self.state;
+        match data.place() {
+            DataSource::Path(path) => {
+                let is_included = data.project_path.is_some() || self.includes(&path) == Some(true);
+                let node = data.nodes.first().filter(|node| {
+                    is_included
+                        && data.nodes.len() == 1
+                        && (node.is_empty() || state.project.cluster)
+                });
+                Ok(node.map(|node| self.add_path(node, &path)).is_some())
+            }
+            DataSource::Volume(name) | DataSource::SharedVolume(name) => {
+                let copies = Vec::from_iter(
+                    state
+                        .cluster_volumes
+                        .iter()
+                        .filter(|copy| copy.name == name),
+                );
+                self.items
+                    .extend(cluster_items(state.daemon, &copies, missing).await?);
+                self.items.extend(
+                    state
+                        .host_volumes
+                        .get(&name)
+                        .and_then(|volume| item(volume.clone(), "", false)),
+                );
+                Ok(self.has_volume(&name))
+            }
+        }
+    }
+
+    fn add_path(&mut self, node: &str, path: &Path) {
+        let new = Source::Path(path.to_owned());
+        self.items.retain(|item| !matches!(&item.kind, ItemKind::HostPath { path, .. } if item.node == node && contains(&new, &Source::Path(path.clone()))));
+        let name = path
+            .display()
+            .to_string()
+            .replace('%', "%25")
+            .replace('/', "%2F");
+        self.items.push(Item {
+            path: if node.is_empty() {
+                format!("paths/{name}")
+            } else {
+                format!("paths/{name}@{node}")
+            },
+            node: node.to_owned(),
+            kind: ItemKind::HostPath {
+                path: path.to_owned(),
+                is_file: false,
+            },
+        });
     }
 
     /// `compose run` writes to the absolute paths of a service that is not deployed.
@@ -321,11 +399,18 @@ impl Coverage<'_> {
     }
 
     /// Like [`Self::check_mount`], for a service that is down.
-    async fn check_recorded(&mut self, data: &DataMount) -> Result<Option<String>> {
+    async fn check_recorded(
+        &mut self,
+        data: &'a DataMount,
+        left: &mut Vec<&'a DataMount>,
+    ) -> Result<Option<String>> {
         Ok(match data.place() {
             _ if self.is_covered(data) => None,
             DataSource::Path(path) => self.check_path(&path, &data.nodes).await?,
-            _ if self.exists(data).await => Some(format!("{data} is not copied")),
+            _ if self.exists(data).await => {
+                left.push(data);
+                None
+            }
             _ => (!data.nodes.is_empty()).then(|| format!("{data} no longer exists")),
         })
     }
@@ -346,7 +431,8 @@ impl Coverage<'_> {
             )));
         };
         let kind = match self.state.path_kind(node, path).await {
-            Err(_) if included.is_none() => PathKind::Directory,
+            // What cannot be reached is reported later.
+            Err(_) if included.is_none() || !node.is_empty() => PathKind::Directory,
             kind => kind?,
         };
         Ok(match kind {
@@ -359,21 +445,7 @@ impl Coverage<'_> {
                 "{name} is not copied: add it to `include` or `exclude` in {BACKUP}"
             )),
             _ => {
-                let new = Source::Path(path.to_owned());
-                self.items.retain(|item| !matches!(&item.kind, ItemKind::HostPath { path, .. } if item.node == *node && contains(&new, &Source::Path(path.clone()))));
-                let name = name.to_string().replace('%', "%25").replace('/', "%2F");
-                self.items.push(Item {
-                    path: if node.is_empty() {
-                        format!("paths/{name}")
-                    } else {
-                        format!("paths/{name}@{node}")
-                    },
-                    node: node.clone(),
-                    kind: ItemKind::HostPath {
-                        path: path.to_owned(),
-                        is_file: false,
-                    },
-                });
+                self.add_path(node, path);
                 None
             }
         })

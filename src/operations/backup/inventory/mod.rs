@@ -1,8 +1,9 @@
 //! Finds the data of a project or namespace, and the nodes that have it.
 
 pub(crate) mod coverage;
-mod gaps;
+pub(crate) mod gaps;
 pub(crate) mod guards;
+pub(crate) mod identity;
 pub(crate) mod namespace;
 mod owners;
 pub(crate) mod project;

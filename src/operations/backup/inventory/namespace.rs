@@ -150,6 +150,6 @@ pub(crate) async fn describe(
     }
     manifest
         .items
-        .extend(volumes::cluster_items(daemon, &claimed).await?);
+        .extend(volumes::cluster_items(daemon, &claimed, &mut manifest.missing).await?);
     Ok(())
 }

@@ -106,6 +106,21 @@ impl<'a> ProjectState<'a> {
         Ok(state)
     }
 
+    pub(crate) fn has_services_or_volumes(&self) -> bool {
+        let declared = self.project.compose["volumes"]
+            .as_object()
+            .into_iter()
+            .flatten();
+        let mut own = declared
+            .filter(|(_, volume)| volume["external"] != true)
+            .filter_map(|(_, volume)| volume["name"].as_str());
+        !self.specs.is_empty()
+            || own.any(|name| {
+                self.host_volumes.contains_key(name)
+                    || self.cluster_volumes.iter().any(|copy| copy.name == name)
+            })
+    }
+
     pub(crate) async fn describe(&mut self, manifest: &mut Manifest) -> Result<()> {
         self.boundary = Boundary::new(&manifest.objects);
         self.cluster_volumes
@@ -138,9 +153,11 @@ impl<'a> ProjectState<'a> {
                     .map(|replicas| (key, replicas)),
             );
         }
-        manifest.items = self.volumes().await?;
+        manifest.items = self.volumes(&mut manifest.missing).await?;
         if self.specs.is_empty()
             && manifest.items.is_empty()
+            && manifest.missing.is_empty()
+            && self.data.mounts.is_empty()
             && !self.project.paths.values().any(|path| path.writable)
         {
             return Err(Error::not_found(
@@ -163,7 +180,7 @@ impl<'a> ProjectState<'a> {
             .kind)
     }
 
-    async fn volumes(&self) -> Result<Vec<Item>> {
+    async fn volumes(&self, missing: &mut Vec<String>) -> Result<Vec<Item>> {
         let is_mounted = |volume: &str, project: &str| {
             self.specs
                 .values()
@@ -200,7 +217,7 @@ impl<'a> ProjectState<'a> {
                 .iter()
                 .filter(|copy| is_wanted(&copy.name, &copy.project)),
         );
-        let mut items = volumes::cluster_items(self.daemon, &copies).await?;
+        let mut items = volumes::cluster_items(self.daemon, &copies, missing).await?;
         items.extend(
             self.host_volumes
                 .values()
@@ -407,12 +424,8 @@ impl<'a> ProjectState<'a> {
                         .digests
                         .insert(service.clone(), image.digests[0].clone()),
                 ),
-                None if is_cluster_image(name) => {
-                    return Err(Error::not_found(format!(
-                        "no available node has the image of service {service}"
-                    )));
-                }
-                None if self.specs.contains_key(service) => manifest.missing.push(format!(
+
+                None if self.specs.contains_key(service) || is_cluster_image(name) => manifest.missing.push(format!(
                     "service {service}: image {name} is not copied, because no available node has it"
                 )),
                 None => {}

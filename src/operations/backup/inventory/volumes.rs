@@ -1,6 +1,6 @@
 //! Describes volumes as the items of a backup.
 
-use orc_base::{Context, Error, Kind, Result};
+use orc_base::{Context, Kind, Result};
 use orc_host::backup::{Item, ItemKind};
 use orc_host::journal::Access;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
@@ -61,8 +61,12 @@ pub(super) async fn current_copies(daemon: &Daemon) -> Result<Vec<ClusterVolume>
     Ok(by_name.cloned().collect())
 }
 
-/// Fails if any copy is unavailable, because a backup without it would pass for a complete one.
-pub(super) async fn cluster_items(daemon: &Daemon, copies: &[&ClusterVolume]) -> Result<Vec<Item>> {
+/// A copy that is unavailable is `missing`.
+pub(super) async fn cluster_items(
+    daemon: &Daemon,
+    copies: &[&ClusterVolume],
+    missing: &mut Vec<String>,
+) -> Result<Vec<Item>> {
     if !copies.is_empty() {
         for standby in daemon.membership.volumes().await?.standbys().await? {
             if let Some(entry) = standby.journal
@@ -81,9 +85,15 @@ pub(super) async fn cluster_items(daemon: &Daemon, copies: &[&ClusterVolume]) ->
     } in copies
     {
         if !copy.is_available() {
-            return Err(Error::unavailable(format!(
-                "volume {name} is on node {node}, whose status is {node_status}"
-            )));
+            let users = String::from_iter(
+                copy.services
+                    .iter()
+                    .map(|service| format!("service {service}: ")),
+            );
+            missing.push(format!(
+                "{users}volume {name} is not copied, because its node {node} is {node_status}"
+            ));
+            continue;
         }
         let per_node = copies
             .iter()

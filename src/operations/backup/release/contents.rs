@@ -1,18 +1,21 @@
-//! The daemon's copies of a project's secrets and configs: those that the cluster serves, or else those of the policy.
+//! The daemon's copies of a project's secrets and configs: those that the cluster serves, or else those of the
+//! release or of the policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::Result;
 use orc_compose::record::definition::{Contents, Wanted};
+use orc_compose::record::{Location, Revision};
 use orc_compose::stack::sources::mounted_version;
 use orc_compose::state::deployed::Deployed;
 use orc_host::backup::{ProjectDefinition, ProjectFile};
 use orc_host::container::Mount;
 use orc_host::swarm::{Service, SourceKind};
 use orc_kube::{ListOptions, Scope};
-use orc_records::Daemon;
+use orc_records::{Daemon, ProjectRecords};
 use orc_swarm::{names, source};
 
 pub(super) struct Stored<'a> {
@@ -21,6 +24,8 @@ pub(super) struct Stored<'a> {
     pub(super) is_for_editor: bool,
     /// The volumes that the cluster has created for the project.
     pub(super) volumes: BTreeSet<String>,
+    /// Those of the release, by name.
+    pub(super) values: BTreeMap<String, ProjectFile>,
     services: Vec<Service>,
     /// Only those in the project's namespace, by name.
     sources: BTreeMap<(SourceKind, String), Vec<u8>>,
@@ -32,6 +37,7 @@ impl<'a> Stored<'a> {
             supplied,
             is_for_editor: false,
             volumes: BTreeSet::new(),
+            values: BTreeMap::new(),
             services: Vec::new(),
             sources: BTreeMap::new(),
         }
@@ -122,6 +128,99 @@ impl<'a> Stored<'a> {
     }
 }
 
+fn section(kind: SourceKind) -> &'static str {
+    match kind {
+        SourceKind::Secret => "secrets",
+        SourceKind::Config => "configs",
+    }
+}
+
+/// See [`Stored::values`].
+pub(super) async fn values(
+    daemon: &Arc<Daemon>,
+    project: &ProjectDefinition,
+    release: &Revision,
+) -> Result<BTreeMap<String, ProjectFile>> {
+    let (records, mut all) = (ProjectRecords::new(daemon), BTreeMap::new());
+    let location = if project.cluster {
+        Location::Cluster
+    } else {
+        Location::Host
+    };
+    for (name, id) in BTreeMap::from_iter(
+        release
+            .services
+            .values()
+            .flat_map(|service| &service.secrets),
+    ) {
+        if let Some(value) = records.secret(&project.name, id, location).await? {
+            let base64 = BASE64_STANDARD.encode(value.content.bytes()?);
+            all.insert(
+                name.clone(),
+                ProjectFile {
+                    base64,
+                    mode: value.mode,
+                    owner: value.owner,
+                },
+            );
+        }
+    }
+    Ok(all)
+}
+
+/// See [`ProjectDefinition::external`]. They may be in any namespace, so an editor's release gets none.
+pub(super) async fn external(
+    daemon: &Daemon,
+    project: &ProjectDefinition,
+) -> Result<BTreeMap<String, ProjectFile>> {
+    let mut all = BTreeMap::new();
+    for kind in [SourceKind::Secret, SourceKind::Config] {
+        let declared = project.compose[section(kind)]
+            .as_object()
+            .into_iter()
+            .flatten();
+        let wanted = Vec::from_iter(declared.filter(|(_, source)| source["external"] == true));
+        if wanted.is_empty() || !project.cluster || project.author.is_some() {
+            continue;
+        }
+        let objects = (daemon.objects)()
+            .await?
+            .list(
+                &Scope::all(source::object_kind(kind)),
+                &ListOptions::default(),
+            )
+            .await?
+            .items;
+        let sources = daemon
+            .membership
+            .services()
+            .await?
+            .list_sources(kind)
+            .await?;
+        for (key, declared) in wanted {
+            let name = declared["name"].as_str().unwrap_or(key);
+            let id = sources
+                .iter()
+                .find(|found| found.spec.name == name)
+                .map(|found| &found.id);
+            let object = objects
+                .iter()
+                .find(|object| Some(&orc_swarm::id::from_uid(object.uid())) == id);
+            if let Some(data) = object.and_then(source::data) {
+                all.insert(
+                    format!("{}.{key}", section(kind)),
+                    ProjectFile {
+                        base64: BASE64_STANDARD.encode(data),
+                        mode: 0o444,
+                        owner: (0, 0),
+                    },
+                );
+            }
+        }
+    }
+    Ok(all)
+}
+
 impl Contents for Stored<'_> {
     fn read(&self, wanted: &Wanted<'_>) -> Option<ProjectFile> {
         let served = wanted.source.and_then(|(kind, key, source)| {
@@ -138,11 +237,13 @@ impl Contents for Stored<'_> {
                 .iter()
                 .find_map(|(service, target)| self.config_at(service, target))
         });
+        let value = wanted
+            .source
+            .and_then(|(kind, key, _)| self.values.get(&format!("{}.{key}", section(kind))));
         match (
             served,
-            self.supplied
-                .files
-                .get(&wanted.relative)
+            value
+                .or(self.supplied.files.get(&wanted.relative))
                 .filter(|_| !self.is_for_editor),
         ) {
             // The cluster serves the plaintext, which a restore must not write to the checkout.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use orc_base::Result;
 use orc_compose::model::Project;
+use orc_compose::record::Running;
 use orc_compose::record::definition::describe;
 use orc_compose::record::judge::Evidence;
-use orc_compose::record::{Running, untrusted};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::{Observed, observe};
 use orc_host::backup::ProjectDefinition;
@@ -40,7 +40,7 @@ pub(crate) async fn definition(
         .project_record(name, supplied.cluster)
         .await
         .unwrap_or_default();
-    let mut derive = || -> Result<_> {
+    let derive = async {
         let mut named = Project::default();
         named.name.clone_from(name);
         let evidence = Evidence {
@@ -66,7 +66,8 @@ pub(crate) async fn definition(
                 stored.revert(name);
             }
         }
-        let project = untrusted::definition(&release, name)?;
+        let project = release.definition(name)?;
+        stored.values = contents::values(daemon, supplied, &release).await?;
         let mut derived = describe(&project, supplied.cluster, &stored)?;
         for (name, service) in &project.services {
             if let Some(count) = release
@@ -108,9 +109,10 @@ pub(crate) async fn definition(
             Vec::new()
         };
         supplement::add(&mut derived, supplied);
+        derived.external = contents::external(daemon, &derived).await?;
         Ok((derived, missing))
     };
-    Ok(derive().unwrap_or_else(|error| {
+    Ok(derive.await.unwrap_or_else(|error: orc_base::Error| {
         (
             supplied.clone(),
             vec![format!(

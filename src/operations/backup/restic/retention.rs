@@ -1,6 +1,6 @@
 //! Decides which backups of a deployment have expired. Does no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use orc_base::{Error, Result, Time};
@@ -46,6 +46,15 @@ pub(super) fn expired(
         now,
     )?);
     kept.extend(deployment.restore().map(|restore| restore.backup.clone()));
+    // Data that was removed or created anew must not push its own backups out.
+    let mut by_age = Vec::from_iter(counted());
+    by_age.sort_by_key(|backup| backup.time);
+    let last = BTreeMap::from_iter(
+        by_age
+            .iter()
+            .flat_map(|backup| backup.identities.iter().map(|item| (item, &backup.id))),
+    );
+    kept.extend(last.into_values().cloned());
     let has_periods = Keep { last: 0, ..keep } != Keep::default();
     let is_recent = |backup: &Backup| {
         let age = now.since(backup.time);
@@ -104,6 +113,7 @@ mod tests {
     use super::*;
 
     /// A backup is its age in hours, and letters for manual, partial, of another series, and of release 0.3.0.
+    /// A capital is the identity of its volume.
     #[test]
     fn only_what_is_safe_to_lose_expires() {
         let series = |id: &str| {
@@ -130,6 +140,8 @@ mod tests {
             ("daily=1", "exact", "2m 1 0m", "2m 1"),
             ("last=1", "exact", "1m 0mp", ""),
             ("", "exact", "2 1 0", ""),
+            ("last=2", "scheduled", "5A 4A 3B 2B 1B 0B", "5A 3B 2B"),
+            ("last=1", "exact", "3A 2A 1 0p", "3A"),
         ] {
             let all = Vec::from_iter(backups.split(' ').map(|id| {
                 Backup {
@@ -143,6 +155,11 @@ mod tests {
                         .filter(|_| !id.contains('l')),
                     is_manual: id.contains('m'),
                     is_partial: id.contains('p'),
+                    identities: id
+                        .chars()
+                        .filter(char::is_ascii_uppercase)
+                        .map(|identity| ("volumes/db".into(), identity.into()))
+                        .collect(),
                 }
             }));
             let retention = Retention {

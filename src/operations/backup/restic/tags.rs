@@ -1,5 +1,7 @@
 //! Stores what orc knows about a backup in the tags of its snapshot. Snapshots without them are left alone.
 
+use std::collections::BTreeMap;
+
 use orc_host::backup::{Backup, Deployment, Series};
 use rustic_core::repofile::SnapshotFile;
 
@@ -7,6 +9,8 @@ use crate::restic::nodes::from_timestamp;
 
 const SUBJECT: &str = "orc:";
 const SERIES: &str = "orc-series:";
+/// Followed by `IDENTITY:PATH`.
+const DATA: &str = "orc-data:";
 const MANUAL: &str = "orc-manual";
 const PARTIAL: &str = "orc-partial";
 
@@ -15,6 +19,7 @@ pub(super) fn add(
     deployment: &Deployment,
     is_manual: bool,
     is_partial: bool,
+    identities: &BTreeMap<String, String>,
 ) {
     let tags = [
         Some(format!("{SUBJECT}{}", deployment.subject)),
@@ -25,8 +30,12 @@ pub(super) fn add(
         is_manual.then(|| MANUAL.to_owned()),
         is_partial.then(|| PARTIAL.to_owned()),
     ];
+    let data = identities
+        .iter()
+        .map(|(path, identity)| format!("{DATA}{identity}:{path}"));
     tags.into_iter()
         .flatten()
+        .chain(data)
         .for_each(|tag| snapshot.tags.add(tag));
 }
 
@@ -54,5 +63,11 @@ pub(crate) fn describe(snapshot: &SnapshotFile) -> Option<Backup> {
         }),
         is_manual: snapshot.tags.contains(MANUAL),
         is_partial: snapshot.tags.contains(PARTIAL),
+        identities: snapshot
+            .tags
+            .iter()
+            .filter_map(|tag| tag.strip_prefix(DATA)?.split_once(':'))
+            .map(|(identity, path)| (path.to_owned(), identity.to_owned()))
+            .collect(),
     })
 }

@@ -108,12 +108,18 @@ impl Writer {
         })
     }
 
-    pub(crate) fn tag(&mut self, author: &Author, is_partial: bool) {
+    pub(crate) fn tag(
+        &mut self,
+        author: &Author,
+        is_partial: bool,
+        identities: &BTreeMap<String, String>,
+    ) {
         tags::add(
             &mut self.snapshot,
             &author.deployment,
             author.is_manual,
             is_partial,
+            identities,
         );
     }
 

@@ -407,11 +407,14 @@ pub(crate) async fn forget_restored(
         .values()
         .flat_map(|service| &service.volumes)
         .filter_map(|mount| mount.source.as_deref().map(Path::new));
+    // Without a directory of its own, it has filled the paths that the project had.
+    let is_in_place = orc_docker_api::sources::is_in_checkout(&project.working_dir);
     let absolute = Vec::from_iter(sources.filter(|path| !project.relative_binds.contains(*path)));
     for (relative, path) in
         BTreeSet::from_iter(record.data.mounts.iter().filter_map(DataMount::local_path))
     {
-        if *path != files::join(&project.working_dir, relative)
+        if !is_in_place
+            && *path != files::join(&project.working_dir, relative)
             && !absolute.contains(&path.as_path())
         {
             context.warn(&format!(
@@ -420,7 +423,15 @@ pub(crate) async fn forget_restored(
             ));
         }
     }
-    record.data.mounts.retain(|mount| matches!(&mount.source, DataSource::Path(path) if absolute.contains(&path.as_path())));
+    record.data.mounts.retain_mut(|mount| match &mount.source {
+        DataSource::Path(path) if absolute.contains(&path.as_path()) => true,
+        source => {
+            // It stays in the backups, whether or not the restored project mounts it.
+            mount.service.clear();
+            matches!(source, DataSource::Path(_)) == mount.project_path.is_some()
+                && (is_in_place || mount.project_path.is_none())
+        }
+    });
     for (path, node) in paths {
         record.data.mounts.retain(
             |mount| !matches!(&mount.source, DataSource::Path(old) if old.starts_with(path)),

@@ -1,7 +1,6 @@
 //! A project directory stays in the checkout when its data moves to a volume. These checks keep services off that copy
 //! where the project's own deployment does not know better.
 
-pub(crate) use orc_compose::record::data::OVERRIDE_HINT;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -10,9 +9,9 @@ use orc_compose::job::notice::Report;
 use orc_compose::model::service::Service;
 use orc_compose::plan::Up;
 use orc_compose::record::Location;
-use orc_compose::record::data::{DataMount, DataSource, Inventory, overlaps};
+use orc_compose::record::data::{DataMount, DataSource, Inventory, OVERRIDE_HINT, overlaps};
 use orc_compose::record::paths::relative_path;
-use orc_host::swarm::volumes::VolumeState;
+use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 
 use crate::context::ProjectContext;
 use crate::data::{inventory, paths};
@@ -39,24 +38,17 @@ fn bind_sources(service: &Service) -> impl Iterator<Item = &Path> {
     binds.filter_map(|mount| mount.source.as_deref().map(Path::new))
 }
 
-/// Fails if a new project mounts a directory whose data has moved under another project's name. Renaming the project's
-/// directory changes that name.
-pub(super) async fn check_new_project(
+/// See [`Facts::outdated`](super::decide::Facts::outdated). Renaming a project's directory changes its name.
+pub(super) async fn moved_by_others(
     context: &ProjectContext<'_>,
     up: &Up,
     data: &Inventory,
-) -> Result<()> {
-    let (project, world) = (context.project, context.world);
-    if !data.existing.is_empty()
-        || project.relative_binds.is_empty()
-        || up.allow_empty_volumes
-        || world.is_scoped()
-    {
-        return Ok(());
+) -> Result<Vec<(String, String, ClusterVolume)>> {
+    let (project, world, mut found) = (context.project, context.world, Vec::new());
+    if project.relative_binds.is_empty() || !world.is_manager().await? {
+        return Ok(found);
     }
-    let Some(local) = world.local_node().await?.filter(|node| node.is_manager) else {
-        return Ok(());
-    };
+    let local = world.active_node().await?;
     // Looking for the project's own directories reports a cluster that does not answer.
     let copies = orc_compose::state::target::optional(world.membership.volume_copies())
         .await
@@ -91,16 +83,11 @@ pub(super) async fn check_new_project(
                     .values()
                     .any(|known| *known == state.identity)
             {
-                return Err(Error::conflict(format!(
-                    "{} is outdated, because project {other} has moved its data to volume {} on node {}: add `name: {other}` to the Compose file, {OVERRIDE_HINT}",
-                    relative_path(project, path),
-                    copy.name,
-                    copy.node
-                )));
+                found.push((relative_path(project, path), other.to_owned(), copy.clone()));
             }
         }
     }
-    Ok(())
+    Ok(found)
 }
 
 /// For `stack deploy` in place of a project, which binds each path on whichever node runs the task.

@@ -8,8 +8,8 @@ use orc_base::Result;
 use orc_compose::model::Project;
 use orc_compose::plan::writers::check_projects;
 use orc_compose::plan::{Plan, Recreate, Up};
+use orc_compose::record::Location;
 use orc_compose::record::data::is_shared;
-use orc_compose::record::{Location, untrusted};
 use orc_compose::stack::objects::stack_of;
 use orc_compose::stack::steps::started_spec;
 use orc_compose::stack::writers::{is_same_but_for_order, usages};
@@ -106,7 +106,7 @@ pub(crate) async fn check_start(
         && project.files.is_empty()
         && let Some(latest) = record::read_or_empty(context).await?.good().next()
     {
-        let recorded = untrusted::definition(latest, &project.name)?;
+        let recorded = latest.definition(&project.name)?;
         return check_projects(&recorded, &found);
     }
     verdict

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_compose::plan::Up;
+use orc_compose::record::data::OVERRIDE_HINT;
 use orc_host::volume::project_files::PathKind;
 
-use crate::data::outdated::OVERRIDE_HINT;
 use crate::files::names::with_location;
 use crate::files::server::ServerState;
 
@@ -30,6 +30,9 @@ pub(super) async fn choose(
         server.inspect("", &previous, false),
         server.inspect("", root, false)
     )?;
+    if up.is_restore && before.kind != PathKind::Missing {
+        return Ok((previous, None));
+    }
     let warning = match before.kind {
         _ if before.kind.has_content() && before.identity == now.identity => None,
         PathKind::Empty | PathKind::Special => None,

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use orc_base::Result;
 use orc_compose::job::notice::Report;
 use orc_compose::model::Project;
-use orc_compose::model::paths::Tree;
 use orc_compose::plan::{self, Goal, Up};
 use orc_compose::record::Location;
 use orc_compose::record::paths::mounted_files;
@@ -14,7 +13,7 @@ use orc_host::swarm::LocalState;
 use orc_host::volume::project_files::AttachRequest;
 
 use crate::context::ProjectContext;
-use crate::data::{guard, inventory, writers};
+use crate::data::{inventory, policy, survey, writers};
 use crate::files::cleanup::move_to_local_node;
 use crate::files::plan::prepare;
 use crate::files::server::{Options, ServerState};
@@ -31,8 +30,8 @@ pub(crate) async fn prepare_for_host<'p>(
     is_one_off: bool,
 ) -> Result<(Cow<'p, Project>, Transfer)> {
     let data = inventory::read(context, observed).await?;
-    guard::check_new_volumes(context, up, observed).await?;
-    let mut warnings = guard::check(context, up, &data, observed).await?;
+
+    let mut warnings = survey::check(context, up, &data, observed).await?;
     let (world, dry_run) = (context.world, context.options.dry_run);
     if context.project.relative_binds.is_empty() && !secrets::has_files(context.project) {
         let mut transfer = Transfer {
@@ -47,6 +46,7 @@ pub(crate) async fn prepare_for_host<'p>(
     }
     let mut project = context.project.clone();
     let mut transfer = prepare(world, &mut project, up, &data, Location::Host).await?;
+    warnings.extend(policy::apply(context, up, &transfer.findings)?);
     transfer.warnings.append(&mut warnings);
     transfer.usages =
         writers::on_host(&context.with_project(&project), observed, &transfer).await?;
@@ -144,7 +144,7 @@ pub(crate) async fn warn_about_unsent_changes(
     let Ok(state) = RecordedState::open(context, observed.clone()).await else {
         return;
     };
-    for (name, files) in manifest::describe(context, &Default::default()) {
+    for (name, files) in manifest::describe(project, &context.local.digests, &Default::default()) {
         let version = state
             .record
             .version_of(&name, &state.running)
@@ -164,16 +164,15 @@ pub(crate) async fn warn_about_unsent_changes(
     }
 }
 
-/// The read-only files that `up` sends as copies.
-pub(crate) async fn sent_files(context: &ProjectContext<'_>, up: &Up) -> Result<Vec<Tree>> {
+/// What `up` would send, without sending it.
+pub(crate) async fn preview(context: &ProjectContext<'_>, up: &Up) -> Result<Transfer> {
     let data = inventory::read(context, &context.observe().await?).await?;
-    let transfer = prepare(
+    prepare(
         context.world,
         &mut context.project.clone(),
         up,
         &data,
         context.location(),
     )
-    .await?;
-    Ok(transfer.images.into_values().collect())
+    .await
 }

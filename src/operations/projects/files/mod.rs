@@ -24,9 +24,7 @@ pub(crate) mod ties;
 pub(crate) mod transfer;
 
 pub(crate) use cleanup::{collect_on_cluster, collect_on_host};
-pub(crate) use deploy::{
-    prepare_for_host, record_locations, sent_files, warn_about_unsent_changes,
-};
+pub(crate) use deploy::{prepare_for_host, preview, record_locations, warn_about_unsent_changes};
 
 pub(crate) use plan::prepare;
 pub(crate) use transfer::Transfer;

@@ -5,7 +5,7 @@ mod writable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use orc_base::{Error, Kind, Result};
+use orc_base::{Kind, Result};
 use orc_compose::model::Project;
 use orc_compose::model::paths::Tree;
 use orc_compose::plan::Up;
@@ -96,6 +96,7 @@ pub(crate) async fn prepare(
     });
     let info = world.host.info().await?;
     let mut planner = Planner {
+        world,
         project,
         server: &server,
         up,
@@ -135,12 +136,8 @@ pub(crate) async fn prepare(
         )
     });
     let services = services.collect();
-    transfer.warnings.extend(recorded::replaced_files(
-        project,
-        &services,
-        &up.scope(project)?,
-        data,
-    ));
+    transfer.findings =
+        recorded::replaced_files(&server, project, &services, &up.scope(project)?, data).await;
     project.services = services;
     secrets::send_small_files(project, &server, as_root, &mut transfer.sent).await?;
     if options.cluster {
@@ -159,6 +156,7 @@ fn is_recorded(project: &Project, path: &Path) -> bool {
 }
 
 struct Planner<'a> {
+    world: &'a World,
     project: &'a Project,
     server: &'a ServerState,
     up: &'a Up,
@@ -247,17 +245,6 @@ impl Planner<'_> {
         Ok(Some((name, fingerprint)))
     }
 
-    /// A rollback from another machine must not take missing files for empty directories.
-    fn check_checkout(&self, path: &Path) -> Result<()> {
-        if self.project.paths.is_dir(&self.project.working_dir) {
-            return Ok(());
-        }
-        Err(Error::not_found(format!(
-            "{} is neither here nor on the server: run this command where the project's files are",
-            path.display()
-        )))
-    }
-
     /// Whether a container, another project or a service of an inactive profile writes to a read-only source.
     fn has_other_writer(&self, path: &Path, remote: &PathState) -> bool {
         let mut volumes = self.server.local_volumes.iter();
@@ -282,9 +269,7 @@ impl Planner<'_> {
         let remote = server
             .inspect("", path, cluster && !server.is_local)
             .await?;
-        if client_kind == PathKind::Missing && !remote.kind.has_content() {
-            self.check_checkout(path)?;
-        }
+
         let is_empty = !client_kind.has_content()
             && self.source(path).hidden.is_empty()
             && !remote.kind.has_content();
@@ -309,7 +294,7 @@ impl Planner<'_> {
             match self.image(path) {
                 Ok(image) => {
                     if self.has_other_writer(path, &remote) {
-                        self.transfer.warnings.push(format!(
+                        self.world.warn_once(format!(
                             "{} is sent as a copy, so its services do not see what others write to it: share a named volume, or remove `:ro`",
                             with_location(self.project, path)
                         ));
@@ -331,7 +316,7 @@ impl Planner<'_> {
                 Err(error) => return Err(error),
             }
         };
-        self.transfer.warnings.push(format!(
+        self.world.warn_once(format!(
             "{} is not sent, so its services run only on the node that has it: {reason}",
             with_location(self.project, path)
         ));

@@ -1,6 +1,7 @@
 //! Converts between the replacements of project files and what a revision records about them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use orc_base::{Kind, Result};
 use orc_compose::model::Project;
@@ -8,10 +9,12 @@ use orc_compose::model::service::Service;
 use orc_compose::record::SentFile;
 use orc_compose::record::data::{DataSource, Inventory};
 use orc_compose::stack::position::locate;
+use orc_compose::state::target::optional;
 use orc_host::Host;
 use orc_host::swarm::volumes::PER_NODE;
 use orc_host::volume::project_files::{FILE_VOLUME, SEED_LABEL, required_images};
 
+use crate::data::policy::{Finding, Hazard};
 use crate::files::mounts::{self, MountSource, Replacement, Replacements};
 use crate::files::secrets;
 use crate::files::server::ServerState;
@@ -92,29 +95,6 @@ pub(super) fn restore(
     replacements
 }
 
-/// Warns about each writable file whose deployed copy the rewritten `services` no longer mount.
-pub(super) fn replaced_files(
-    project: &Project,
-    services: &BTreeMap<String, Service>,
-    scope: &BTreeSet<String>,
-    data: &Inventory,
-) -> Vec<String> {
-    let mounts = data
-        .mounts
-        .iter()
-        .filter(|mount| scope.contains(&mount.service) && !mount.nodes.is_empty());
-    let warnings = mounts.filter_map(|mount| {
-        let DataSource::Volume(name) = &mount.source else { return None };
-        let (service, target) = (&mount.service, &mount.target);
-        let new = services.get(service)?.volumes.iter().find(|new| new.target == *target && !new.read_only)?;
-        let is_replaced = name.contains(FILE_VOLUME) && !name.ends_with(new.source.as_ref()?);
-        is_replaced.then(|| locate(project, &format!(
-            "services.{service}.volumes: {target} is replaced, and anything that the service wrote to it is left behind in {mount}"
-        )))
-    });
-    warnings.collect()
-}
-
 /// Drops the copies that the server no longer has, so that the checkout takes their place.
 pub(super) async fn forget_missing(
     host: &dyn Host,
@@ -146,4 +126,76 @@ pub(super) async fn forget_missing(
         }
     }
     Ok(())
+}
+
+/// The writable files whose deployed copies the rewritten `services` no longer mount.
+pub(super) async fn replaced_files(
+    server: &ServerState,
+    project: &Project,
+    services: &BTreeMap<String, Service>,
+    scope: &BTreeSet<String>,
+    data: &Inventory,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for mount in data
+        .mounts
+        .iter()
+        .filter(|mount| scope.contains(&mount.service))
+    {
+        let (service, target) = (&mount.service, &mount.target);
+        let mut new = services
+            .get(service)
+            .into_iter()
+            .flat_map(|service| &service.volumes);
+        let new = new
+            .find(|new| new.target == *target && !new.read_only)
+            .and_then(|new| new.source.as_ref());
+        if let (DataSource::Volume(name), Some(new), Some(node)) =
+            (&mount.source, new, mount.nodes.first())
+            && name.contains(FILE_VOLUME)
+            && !name.ends_with(new)
+        {
+            let is_intact = optional(is_unwritten(server, node, name, mount.subpath.as_deref()))
+                .await
+                .unwrap_or(false);
+            let text = format!(
+                "services.{service}.volumes: {target} is replaced, and anything that the service wrote to it is left behind in {mount}"
+            );
+            findings.push(Finding::new(
+                if is_intact {
+                    Hazard::Replaced
+                } else {
+                    Hazard::LeftBehind
+                },
+                locate(project, &text),
+            ));
+        }
+    }
+    findings
+}
+
+/// The name of a file's volume ends with the fingerprint of what was sent.
+async fn is_unwritten(
+    server: &ServerState,
+    node: &str,
+    volume: &str,
+    file: Option<&str>,
+) -> Result<bool> {
+    let directory = server
+        .membership
+        .node_daemon(node)
+        .await?
+        .inspect_volume(volume)
+        .await?
+        .mountpoint;
+    let state = server
+        .inspect(
+            node,
+            &Path::new(&directory).join(file.unwrap_or_default()),
+            true,
+        )
+        .await?;
+    Ok(state
+        .fingerprint
+        .is_some_and(|current| volume.ends_with(&current)))
 }

@@ -8,6 +8,7 @@ use orc_compose::model::Project;
 use orc_compose::model::paths::Paths;
 use orc_compose::model::resources::FileSource;
 use orc_compose::model::service::{FileReference, Service, ServiceVolume};
+use orc_compose::record::secrets::default_attributes;
 use orc_compose::record::{SentFile, SentFiles};
 use orc_host::container::{Content, MAX_GIVEN_FILE};
 
@@ -26,28 +27,33 @@ fn is_bind_mountable(reference: &FileReference) -> bool {
     reference.uid.is_none() && reference.gid.is_none() && reference.mode.is_none()
 }
 
-/// Sets the owner and mode of a reference that has none of its own.
-pub(crate) fn default_attributes(reference: &mut FileReference, (uid, gid, mode): (u32, u32, u32)) {
-    if is_bind_mountable(reference) {
-        (reference.uid, reference.gid, reference.mode) = (
-            Some(uid.to_string()),
-            Some(gid.to_string()),
-            Some(format!("{mode:o}")),
-        );
-    }
+/// In a rollback, the copy of a config or of a large secret that its services ran.
+pub(crate) fn recorded<'p>(
+    project: &'p Project,
+    is_secret: bool,
+    key: &str,
+) -> Option<&'p SentFile> {
+    project.services.values().find_map(|service| {
+        let references = if is_secret {
+            &service.secrets
+        } else {
+            &service.configs
+        };
+        service.sent.get(&target(
+            is_secret,
+            references
+                .iter()
+                .find(|reference| reference.source == key)?,
+        ))
+    })
 }
 
-/// In a rollback, the copy of a config that its services ran.
-fn recorded_config<'p>(project: &'p Project, key: &str) -> Option<&'p SentFile> {
-    project.services.values().find_map(|service| {
-        service.sent.get(
-            &service
-                .configs
-                .iter()
-                .find(|reference| reference.source == key)?
-                .config_target(),
-        )
-    })
+fn target(is_secret: bool, reference: &FileReference) -> String {
+    let base = if is_secret { "/run/secrets" } else { "/" };
+    mounts::join(
+        base,
+        Path::new(reference.target.as_ref().unwrap_or(&reference.source)),
+    )
 }
 
 fn file_references(service: &mut Service, is_secret: bool) -> &mut Vec<FileReference> {
@@ -66,7 +72,7 @@ fn source_files(project: &Project) -> Vec<(bool, String, PathBuf)> {
     all.filter_map(|(is_secret, (key, source))| {
         let path = source.file.clone().filter(|path| {
             !source.external && project.paths.exists(path)
-                || !is_secret && recorded_config(project, key).is_some()
+                || recorded(project, is_secret, key).is_some()
         })?;
         Some((is_secret, key.clone(), path))
     })
@@ -116,7 +122,7 @@ pub(super) fn secrets_of_mount(
 pub(super) fn bind_mount_large_files(project: &mut Project) -> Result<BTreeSet<PathBuf>> {
     let mut secrets = BTreeSet::new();
     for (is_secret, key, path) in source_files(project) {
-        let recorded = recorded_config(project, &key).filter(|_| !is_secret);
+        let recorded = recorded(project, is_secret, &key);
         if recorded.map_or_else(
             || is_small_file(project, &path),
             |sent| matches!(sent, SentFile::Config { .. }),
@@ -134,14 +140,10 @@ pub(super) fn bind_mount_large_files(project: &mut Project) -> Result<BTreeSet<P
                         path.display()
                     )));
                 }
-                let base = if is_secret { "/run/secrets" } else { "/" };
                 service.volumes.push(ServiceVolume {
                     kind: "bind".into(),
                     source: Some(path.display().to_string()),
-                    target: mounts::join(
-                        base,
-                        Path::new(reference.target.as_ref().unwrap_or(&key)),
-                    ),
+                    target: target(is_secret, &reference),
                     read_only: true,
                     ..ServiceVolume::default()
                 });
@@ -212,9 +214,7 @@ pub(super) async fn send_small_files(
                 .any(|reference| reference.source == key)
         };
         let on_host = !server.options.cluster;
-        let recorded = recorded_config(project, &key)
-            .filter(|_| !is_secret)
-            .cloned();
+        let recorded = recorded(project, is_secret, &key).cloned();
         if !project.services.values_mut().any(is_granted)
             || on_host
                 && recorded.is_none()
@@ -314,10 +314,7 @@ pub(super) fn replace_empty_secrets(project: &mut Project) {
                 .extract_if(.., |reference| reference.source == key);
             service.configs.extend(taken.map(|reference| FileReference {
                 source: config.clone(),
-                target: Some(mounts::join(
-                    "/run/secrets",
-                    Path::new(reference.target.as_ref().unwrap_or(&key)),
-                )),
+                target: Some(target(true, &reference)),
                 ..reference
             }));
         }

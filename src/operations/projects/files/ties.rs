@@ -8,7 +8,7 @@ use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::{Recreate, Up};
 use orc_compose::record::Spec;
-use orc_compose::record::data::{DataSource, Inventory, is_shared, overlaps};
+use orc_compose::record::data::{DataSource, Inventory, OVERRIDE_HINT, is_shared, overlaps};
 use orc_compose::stack::job::Job;
 use orc_compose::stack::model::Stack;
 use orc_compose::stack::position::locate;
@@ -25,9 +25,10 @@ use orc_swarm::keys::SHARED_PATHS;
 use orc_swarm::lower::placement::node_matches;
 
 use crate::context::ProjectContext;
-use crate::data::outdated::{self, OVERRIDE_HINT};
+use crate::data::outdated;
 use crate::files::server::{Options, ServerState};
 use crate::files::{mounts, placement};
+use crate::world::World;
 
 /// The constraints that were added to a project.
 #[derive(Default)]
@@ -432,8 +433,9 @@ pub(crate) async fn add(
                 .chosen
                 .extend(paths.into_iter().map(|path| (path, node.clone())));
         } else if server.nodes.len() > 1 {
-            ties.warnings
-                .push(explain("refers to whichever node runs the task"));
+            context
+                .world
+                .warn_once(explain("refers to whichever node runs the task"));
         }
     }
     Ok(ties)
@@ -442,7 +444,7 @@ pub(crate) async fn add(
 impl Ties {
     /// Reports the ties that are new. One that alone would restart a service waits for that service's next update,
     /// and until then the scheduler keeps the service on its node.
-    pub(crate) fn finish(self, stack: &mut Stack, deployed: &Deployed, up: &Up) {
+    pub(crate) fn finish(self, world: &World, stack: &mut Stack, deployed: &Deployed, up: &Up) {
         stack.warnings.extend(self.warnings);
         for spec in stack.services.iter_mut().filter(|spec| spec.is_compose()) {
             if containers(spec)
@@ -451,7 +453,7 @@ impl Ties {
                 spec.labels.insert(SHARED_PATHS.into(), "true".into());
             }
         }
-        for (key, (constraint, mut message)) in self.added {
+        for (key, (constraint, message)) in self.added {
             let has_service = |spec: &&mut ServiceSpec| {
                 containers(spec).any(|(name, _)| deployed.key(name) == key)
             };
@@ -474,12 +476,11 @@ impl Ties {
                     *spec = untied;
                     let writes = |mount: &Mount| matches!(mount, Mount::Bind { source, read_only: false, .. } if is_data_path(source));
                     if spec.is_compose() && !spec.mode.is_job() && spec.mounts().any(writes) {
-                        stack.warnings.push(message);
+                        world.warn_once(message);
                         continue;
                     }
-                    message += &format!(
-                        ", but only after its next update: run `orc up --force-recreate {key}`"
-                    );
+                    world.warn_once(format!("{message}, but only after its next update: run `orc up --force-recreate {key}`"));
+                    continue;
                 }
             }
             stack.warnings.push(message);

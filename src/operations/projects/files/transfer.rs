@@ -24,14 +24,15 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub(crate) struct Transfer {
-    /// The ways in which the target behaves differently from a host that has the files.
+    /// About the data that another checkout leaves behind.
     pub(crate) warnings: Vec<String>,
+    pub(crate) findings: Vec<crate::data::policy::Finding>,
     /// The copies that the services mount.
     pub(crate) sent: orc_compose::record::SentFiles,
     /// On a host, who writes to the data that the services mount.
     pub(crate) usages: Vec<orc_compose::state::usage::Usage>,
     pub(super) cluster: bool,
-    pub(super) images: BTreeMap<String, Tree>,
+    pub(crate) images: BTreeMap<String, Tree>,
     /// The images of directories that running containers may be writing to.
     pub(super) seeds: BTreeSet<String>,
     pub(super) volumes: Vec<Placement>,

@@ -21,13 +21,15 @@ pub(crate) struct Standbys {
     /// `None` if there is nothing to tell the cluster.
     volumes: Option<Settings>,
     pub(crate) warnings: Vec<String>,
+    /// The warnings that the next release would repeat.
+    lasting: Vec<String>,
     /// The volumes whose settings differ from the registered ones.
     pub(crate) changed: Vec<String>,
 }
 
 impl Standbys {
-    /// Fails before anything is deployed if the settings cannot take effect.
-    pub(crate) async fn prepare(context: &ProjectContext<'_>) -> Result<Self> {
+    /// Fails before anything is deployed if the settings cannot take effect. With `only_new`, those in force stay.
+    pub(crate) async fn prepare(context: &ProjectContext<'_>, only_new: bool) -> Result<Self> {
         let (project, mut volumes) = (context.project, BTreeMap::new());
         for (key, volume) in &project.volumes {
             if let Some(settings) =
@@ -37,21 +39,28 @@ impl Standbys {
             }
         }
         let current = current(context).await?;
+        if only_new {
+            volumes.extend(current.clone());
+        }
         if volumes
             .iter()
             .any(|(name, settings)| current.get(name) != Some(settings))
         {
             require_socket(context.world, &format!("adding or changing {STANDBY}"))?;
         }
-        Ok(Self::decide(volumes, current, context.location()))
+        let mut this = Self::decide(volumes, current, context.location());
+        this.lasting
+            .drain(..)
+            .for_each(|text| context.world.warn_once(text));
+        Ok(this)
     }
 
     /// A setting that is merely absent stays, because a forgotten override file must not delete copies.
     fn decide(mut wanted: Settings, current: Settings, location: Location) -> Self {
-        let (mut warnings, had_any) = (Vec::new(), !current.is_empty());
+        let (mut warnings, mut lasting, had_any) = (Vec::new(), Vec::new(), !current.is_empty());
         if location == Location::Host {
             for name in std::mem::take(&mut wanted).into_keys() {
-                warnings.push(format!(
+                lasting.push(format!(
                     "volume {name}: {STANDBY} has no effect on a single host"
                 ));
             }
@@ -65,7 +74,7 @@ impl Standbys {
             if location == Location::Host || copies == Some(0) {
                 warnings.push(format!("volume {name}: its standby copies are removed"));
             } else if copies.is_none() {
-                warnings.push(format!("volume {name} has no {STANDBY} any more, but is still copied: end that with `orc volume standby --copies 0 {name}`"));
+                lasting.push(format!("volume {name} has no {STANDBY} any more, but is still copied: end that with `orc volume standby --copies 0 {name}`"));
                 wanted.insert(name, settings);
             }
         }
@@ -73,6 +82,7 @@ impl Standbys {
         Self {
             volumes,
             warnings,
+            lasting,
             changed,
         }
     }
@@ -83,7 +93,7 @@ impl Standbys {
             register(context, volumes)
                 .await
                 .context(|| "the project is up, but its standby copies are not configured")?;
-            if context.location() == Location::Cluster {
+            if !self.changed.is_empty() {
                 let is_own = |name: &str| belongs_to(context.project, name);
                 context.warn_all(&loss::of_each_node(&*context.world.membership, is_own).await);
             }
@@ -160,7 +170,13 @@ mod tests {
         ] {
             let decided = Standbys::decide(settings(wanted), settings(Some(1)), location);
             assert_eq!(decided.volumes, Some(settings(sent)));
-            assert!(decided.warnings.concat().contains(warning), "{warning}");
+            assert!(
+                [decided.warnings, decided.lasting]
+                    .concat()
+                    .concat()
+                    .contains(warning),
+                "{warning}"
+            );
         }
     }
 }

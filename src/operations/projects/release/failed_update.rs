@@ -10,8 +10,8 @@ use orc_compose::state::observe::Observed;
 use orc_host::ingress::replacement;
 
 use crate::context::ProjectContext;
-use crate::release::replay;
 use crate::release::state::RecordedState;
+use crate::release::{live_files, replay};
 
 /// The rollbacks that a failed release still needs. Each may have to wait for the client, so the turn keeps them.
 #[derive(Clone)]
@@ -244,7 +244,11 @@ async fn restore(
         world,
         ..context.clone()
     };
-    let replayed = replay::load(context, state, revision).await?;
+    let others = revision
+        .services
+        .keys()
+        .filter(|name| !up.services.contains(name) || up.unchanged.contains(*name));
+    let replayed = replay::load(context, state, revision, &others.cloned().collect()).await?;
     let (context, mut revision) = (&replayed.context(context), replayed.revision.clone());
     let up = Up {
         no_deps: true,
@@ -258,6 +262,6 @@ async fn restore(
     let mut observed = context.observe().await?;
     replay::restore_data(context, state, &up, &mut observed).await?;
     let plan = context.plan_from(&Goal::Up(up.clone()), &observed).await?;
-    replay::check_files(context, &mut revision, &up, &plan).await?;
+    live_files::check(context, &mut revision, &up, &plan, false).await?;
     context.execute(&plan, "rollback").await
 }

@@ -1,44 +1,43 @@
-//! Loads a revision for a rollback, with or without a checkout, and reports the files that it cannot restore.
+//! Turns a revision back into a project, from what the daemon has. The client's directory and shell play no part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
-use orc_compose::job::definition::Definition;
+use orc_compose::job::definition::Local;
 use orc_compose::job::need::Need;
 use orc_compose::job::notice::Report;
+use orc_compose::lower::set_input_digests;
 use orc_compose::model::Project;
+use orc_compose::model::paths::{Answers, Paths};
 use orc_compose::model::resources::FileSource;
-use orc_compose::plan::{Plan, Up};
-use orc_compose::record::data::{DataMount, DataSource};
-use orc_compose::record::paths::{mounted_files, relative_path};
+use orc_compose::plan::Up;
+use orc_compose::record::data::{DataMount, DataSource, OVERRIDE_HINT};
+use orc_compose::record::secrets::default_attributes;
 use orc_compose::record::{Location, Revision, Spec, untrusted};
 use orc_compose::stack::sources::mounted_version;
 use orc_compose::state::observe::Observed;
+use orc_docker_api::sources::is_in_checkout;
 use orc_host::swarm::{Service, SourceKind};
 
 use crate::context::ProjectContext;
-use crate::data::outdated::OVERRIDE_HINT;
 use crate::data::{inventory, paths};
-use crate::files::manifest;
+use crate::release::secrets::Values;
 use crate::release::state::RecordedState;
 use crate::world::World;
 
-/// The project of a revision, and the revision with the paths of that project.
-pub(crate) struct Replayed<'a> {
+/// The project of a revision, and the revision with the paths and secrets of that project.
+pub(crate) struct Replayed {
     pub(crate) project: Project,
     pub(crate) revision: Revision,
-    /// `None` if the client has not loaded it, because it is not trusted.
-    definition: Option<&'a Definition>,
+    local: Local,
 }
 
-impl Replayed<'_> {
+impl Replayed {
     pub(crate) fn context<'r>(&'r self, context: &'r ProjectContext<'r>) -> ProjectContext<'r> {
         ProjectContext {
-            local: self
-                .definition
-                .map_or(context.local, |definition| &definition.local),
-            revision: self.definition.map(|_| self.revision.number),
+            local: &self.local,
+            revision: Some(self.revision.number),
             ..context.with_project(&self.project)
         }
     }
@@ -57,13 +56,14 @@ pub(super) async fn permissions_of(
     }
 }
 
-/// The client loads the revision's file, because it has the secrets.
-pub(crate) async fn load<'a>(
-    context: &ProjectContext<'a>,
+/// The services of `unchanged` are to stay as they run.
+pub(crate) async fn load(
+    context: &ProjectContext<'_>,
     state: &RecordedState,
     revision: &Revision,
-) -> Result<Replayed<'a>> {
-    let (own, location) = (context.project, context.location());
+    unchanged: &BTreeSet<String>,
+) -> Result<Replayed> {
+    let (own, location, world) = (context.project, context.location(), context.world);
     for (name, service) in &revision.services {
         if let (Some(Spec::Container(_)), Location::Cluster)
         | (Some(Spec::Service(_)), Location::Host) = (&service.adopted, location)
@@ -75,39 +75,68 @@ pub(crate) async fn load<'a>(
             )));
         }
     }
-    if context.world.is_scoped() {
-        let deployed = context.services().await?.list_services().await?;
-        let project = untrusted::project(revision, own, &deployed, &state.observed)?;
+    if world.is_scoped() {
+        let (deployed, mut revision) = (
+            context.services().await?.list_services().await?,
+            revision.clone(),
+        );
+        revision
+            .services
+            .values_mut()
+            .for_each(|service| service.secrets.clear());
+        let project = untrusted::project(&revision, own, &deployed, &state.observed)?;
         return Ok(Replayed {
             project,
-            revision: revision.clone(),
-            definition: None,
+            revision,
+            local: context.local.clone(),
         });
     }
     revision.check_trusted()?;
-    let (directory, job) = (
-        directory(context, state, revision).await,
-        &context.world.job,
-    );
-    let (environment, moved) = (
-        state.record.environment.clone(),
-        revision.in_directory(&directory)?,
-    );
-    job.need(Need::Revision {
-        revision: revision.clone().into(),
-        directory,
-        environment,
-    })?;
-    let definition = job.inputs.revisions.get(&revision.number);
-    let definition = definition.ok_or_else(|| Error::invalid("the request lacks the revision"))?;
-    let mut project = moved.project(context.world.load(definition)?, &state.observed)?;
-    if location == Location::Cluster {
-        use_deployed_sources(&mut project, &context.deployed().await?.services);
+    let mut revision = revision.in_directory(&directory(context, state, revision).await)?;
+    for name in revision.keep_access(&state.record, &state.running)? {
+        context.warn(&format!(
+            "the routes of {name} keep their current access rules: only `orc up` changes those"
+        ));
     }
+    let (mut definition, mut local, mut answers) = (
+        revision.definition(&own.name)?,
+        Local::default(),
+        Answers::default(),
+    );
+    if !is_in_checkout(&revision.working_dir) {
+        (answers, local.digests) = world.platform.mounted(&definition);
+    }
+    definition.paths = Paths::closed(answers);
+    if definition.has_providers() {
+        world.job.need(Need::Programs(revision.clone().into()))?;
+        local.programs.clone_from(&world.job.inputs.programs);
+        definition
+            .provider_outputs
+            .clone_from(&world.job.inputs.provider_outputs);
+    }
+    let changed = revision
+        .services
+        .keys()
+        .filter(|name| !unchanged.contains(*name))
+        .cloned()
+        .collect();
+    let values = Values::of_revision(
+        context,
+        &state.record,
+        (&mut revision, &definition),
+        &changed,
+    )
+    .await?;
+    let mut project = revision.project(definition, &state.observed)?;
+    if location == Location::Cluster {
+        use_deployed_sources(&mut project, &context.deployed().await?.services, &values);
+    }
+    values.supply(context, &mut project).await?;
+    set_input_digests(&mut project);
     Ok(Replayed {
         project,
-        revision: moved,
-        definition: Some(definition),
+        revision,
+        local,
     })
 }
 
@@ -222,7 +251,7 @@ pub(super) fn skip_completed_tools(project: &mut Project, completed: &BTreeSet<S
 }
 
 /// For deploying a service that the revision has as stopped.
-pub(super) fn with_started(mut revision: Revision, service: &str) -> Revision {
+pub(crate) fn with_started(mut revision: Revision, service: &str) -> Revision {
     revision
         .services
         .entry(service.to_owned())
@@ -230,47 +259,44 @@ pub(super) fn with_started(mut revision: Revision, service: &str) -> Revision {
     revision
 }
 
-/// The checkout for what a revision does not store. On a host, bind mounts are live, so the revision's own is best.
+/// Bind mounts are live, so the revision's own directory is best. If that is gone, the project may have moved.
 async fn directory(
     context: &ProjectContext<'_>,
     state: &RecordedState,
     revision: &Revision,
 ) -> PathBuf {
-    let latest = state
+    let newest = state
         .record
         .revisions
         .iter()
         .rev()
-        .find(|other| other.author.is_none())
-        .unwrap_or(revision);
-    let candidates = [
+        .find(|other| other.author.is_none() && !is_in_checkout(&other.working_dir));
+    let mut candidates = [
         &revision.working_dir,
-        &latest.working_dir,
-        &context.project.working_dir,
+        &newest.unwrap_or(revision).working_dir,
     ];
-    if context.location() == Location::Host {
-        for directory in candidates {
-            if is_on_server(context, directory).await {
-                return directory.clone();
-            }
+    if context.location() == Location::Cluster {
+        candidates.reverse();
+    }
+    for directory in candidates
+        .into_iter()
+        .filter(|_| !is_in_checkout(&revision.working_dir))
+    {
+        if is_on_server(context, directory).await {
+            return directory.clone();
         }
     }
-    candidates
-        .into_iter()
-        .rev()
-        .find(|directory| context.project.paths.is_dir(directory))
-        .unwrap_or(&latest.working_dir)
-        .clone()
+    revision.working_dir.clone()
 }
 
-async fn is_on_server(context: &ProjectContext<'_>, path: &Path) -> bool {
+pub(super) async fn is_on_server(context: &ProjectContext<'_>, path: &Path) -> bool {
     path.has_root()
         && paths::inspect(context, "", path)
             .await
             .is_some_and(|state| state.kind.has_content())
 }
 
-fn is_on_client(project: &Project, source: &FileSource) -> bool {
+pub(super) fn has_content(project: &Project, source: &FileSource) -> bool {
     source.external
         || source.content.is_some()
         || source.file_content.is_some()
@@ -285,8 +311,8 @@ fn is_on_client(project: &Project, source: &FileSource) -> bool {
             .is_some_and(|name| project.environment.contains_key(name))
 }
 
-/// Replaces each secret and config that the client lacks by the version that the cluster's services use.
-fn use_deployed_sources(project: &mut Project, deployed: &[Service]) {
+/// Replaces each secret and config without a stored value by the version that the cluster's services use.
+fn use_deployed_sources(project: &mut Project, deployed: &[Service], values: &Values) {
     for (key, source) in &mut project.secrets {
         let config = format!(
             "{}_{}",
@@ -294,6 +320,7 @@ fn use_deployed_sources(project: &mut Project, deployed: &[Service]) {
             crate::files::secrets::empty_secret_key(key)
         );
         if source.plaintext().is_err()
+            && !values.has(&format!("secrets.{key}"))
             && mounted_version(deployed, SourceKind::Config, &config).is_some()
         {
             source.decrypted = Some(Ok(Default::default()));
@@ -304,17 +331,27 @@ fn use_deployed_sources(project: &mut Project, deployed: &[Service]) {
         (SourceKind::Config, project.configs.clone()),
     ] {
         for (key, source) in sources {
-            if is_on_client(project, &source) {
+            let (is_secret, name) = (
+                kind == SourceKind::Secret,
+                source
+                    .name
+                    .clone()
+                    .unwrap_or_else(|| format!("{}_{key}", project.name)),
+            );
+            if source.external
+                || source.content.is_some()
+                || values.has(&format!(
+                    "{}.{key}",
+                    if is_secret { "secrets" } else { "configs" }
+                ))
+                || crate::files::secrets::recorded(project, is_secret, &key).is_some()
+                || mounted_version(deployed, kind, &name).is_none() && has_content(project, &source)
+            {
                 continue;
             }
-            let name = source
-                .name
-                .clone()
-                .unwrap_or_else(|| format!("{}_{key}", project.name));
             let name = mounted_version(deployed, kind, &name)
                 .and_then(|found| found.name)
                 .unwrap_or(name);
-            let is_secret = kind == SourceKind::Secret;
             // Without its own settings, a mount has the owner and mode that the file had.
             let tasks = deployed
                 .iter()
@@ -339,10 +376,7 @@ fn use_deployed_sources(project: &mut Project, deployed: &[Service]) {
                 references.filter(|reference| reference.source == key && source.file.is_some())
             {
                 if let Some(file) = mounted {
-                    crate::files::secrets::default_attributes(
-                        reference,
-                        (file.uid, file.gid, file.mode),
-                    );
+                    default_attributes(reference, (file.uid, file.gid, file.mode));
                 }
             }
             let all = if is_secret {
@@ -360,83 +394,4 @@ fn use_deployed_sources(project: &mut Project, deployed: &[Service]) {
             );
         }
     }
-}
-
-/// Compares the files that the services will see with those of `revision`, and updates that. Fails if one is gone.
-pub(crate) async fn check_files(
-    context: &ProjectContext<'_>,
-    revision: &mut Revision,
-    up: &Up,
-    plan: &Plan,
-) -> Result<()> {
-    let (project, number, scope) = (context.project, revision.number, up.scope(context.project)?);
-    let mut current = manifest::describe(context, &plan.sent);
-    let (mut missing, mut differing, mut unknown) =
-        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    for (name, recorded) in revision
-        .services
-        .iter_mut()
-        .filter(|(name, _)| scope.contains(*name))
-    {
-        let (Some(service), is_unchanged) = (project.service(name), up.unchanged.contains(name))
-        else {
-            continue;
-        };
-        if recorded.adopted.is_some() && !is_unchanged {
-            context.warn(&format!(
-                "service {name} of revision {number} was not deployed by `orc up`: its hooks and the files that were copied into it are not recorded"
-            ));
-        }
-        let secrets = service
-            .secrets
-            .iter()
-            .filter_map(|reference| project.secrets.get(&reference.source));
-        let secrets = secrets.filter(|source| !is_on_client(project, source));
-        let mut needed = Vec::from_iter(secrets.filter_map(|source| source.file.as_deref()));
-        let mut files = current.remove(name).unwrap_or_default();
-        for (target, path) in mounted_files(project, service) {
-            let (Some(old), new) = (
-                recorded.files.get_mut(&target),
-                files.remove(&target).unwrap_or_default(),
-            ) else {
-                continue;
-            };
-            if old.sent.is_some() && (is_unchanged || old.sent == new.sent) {
-                continue;
-            }
-            let relative = relative_path(project, path);
-            if !project.paths.exists(path) && old.digest.as_deref() != Some("") {
-                needed.push(path);
-                unknown.insert(relative);
-                continue;
-            }
-            if old.digest.is_none() || new.digest.is_none() {
-                unknown.insert(relative);
-            } else {
-                differing.extend(manifest::differences(&relative, old, &new));
-            }
-            *old = new;
-        }
-        for path in needed.into_iter().filter(|_| !is_unchanged) {
-            if !is_on_server(context, path).await {
-                missing.insert(relative_path(project, path));
-            }
-        }
-    }
-    let list = |paths: BTreeSet<String>| Vec::from_iter(paths).join(", ");
-    if !missing.is_empty() {
-        return Err(Error::not_found(format!(
-            "revision {number} needs {}, which the server does not have: run the command in a checkout that does",
-            list(missing)
-        )));
-    }
-    for (paths, verb) in [(differing, "differ"), (unknown, "may differ")] {
-        if !paths.is_empty() {
-            context.warn(&format!(
-                "these files are not rolled back, and {verb} from revision {number}: {}",
-                list(paths)
-            ));
-        }
-    }
-    Ok(())
 }

@@ -32,7 +32,8 @@ impl RecordedState {
     ) -> Result<Revision> {
         let mut intent =
             Revision::describe(context.project, &self.observed, context.world.now(), by)?;
-        for (name, files) in manifest::describe(context, &plan.sent) {
+        for (name, files) in manifest::describe(context.project, &context.local.digests, &plan.sent)
+        {
             intent
                 .services
                 .entry(name)
@@ -112,6 +113,13 @@ impl RecordedState {
         mut intent: Revision,
         verb: &str,
     ) -> Result<()> {
+        let is_whole = up.services.is_empty() && context.revision.is_none();
+        context.warn_all(
+            &context
+                .world
+                .job
+                .new_warnings(&mut self.record.warned, is_whole),
+        );
         if context.options.dry_run {
             return context.execute(plan, verb).await;
         }

@@ -1,11 +1,13 @@
 //! Restores a project or single services from the revision history.
 
+use std::collections::BTreeSet;
+
 use orc_base::{Error, Result};
-use orc_compose::job::notice::Report;
+use orc_compose::job::notice::{Notice, Report};
 use orc_compose::job::reply::Reply;
 use orc_compose::job::request::Replay;
 use orc_compose::plan::{Goal, Pull, Recreate, Stop, Up};
-use orc_compose::record::{Revision, untrusted};
+use orc_compose::record::Revision;
 use orc_docker_api::sources::is_in_checkout;
 
 use crate::context::ProjectContext;
@@ -14,7 +16,7 @@ use crate::protection::settings;
 use crate::release::failed_update::Undo;
 use crate::release::revision::Released;
 use crate::release::state::RecordedState;
-use crate::release::{replay, up};
+use crate::release::{live_files, replay, up};
 use crate::{push, routes};
 
 /// A revision that was replaced before its trial had ended may fail only now. A rollback then goes on to the one before.
@@ -65,8 +67,11 @@ async fn replay_one(
     up: Up,
 ) -> Result<Reply> {
     let mut revision = choose(context, &which, &state).await?;
-    // Only a project's source has the secrets of its commits.
-    if is_in_checkout(&revision.working_dir) && push::source(context).await?.is_some() {
+    // A source checks its grants, and notes which commit runs.
+    if is_in_checkout(&revision.working_dir)
+        && !matches!(which, Replay::Failover)
+        && push::source(context).await?.is_some()
+    {
         return Ok(Reply::AskSource(revision.number));
     }
     let remove = state.record.added_since(&revision, &state.running);
@@ -79,6 +84,14 @@ async fn replay_one(
                 ..up
             },
             "rollback",
+        ),
+        Replay::Failover => (
+            Up {
+                rollback: true,
+                remove,
+                ..up
+            },
+            "failover",
         ),
         Replay::Redeploy => {
             pull_again(context, &mut state, &mut revision).await?;
@@ -143,7 +156,7 @@ async fn choose(
             }
             revision
         }
-        Replay::Redeploy => {
+        Replay::Redeploy | Replay::Failover => {
             last.ok_or_else(|| Error::not_found("no good revision to deploy again"))?
         }
         Replay::Scale(service, _) => record
@@ -165,7 +178,7 @@ async fn pull_again(
     state: &mut RecordedState,
     revision: &mut Revision,
 ) -> Result<()> {
-    let mut pulled = untrusted::definition(revision, &context.project.name)?;
+    let mut pulled = revision.definition(&context.project.name)?;
     // The name of a local image may be someone else's on a registry.
     pulled.services.retain(|name, service| {
         service.build.is_none()
@@ -212,7 +225,17 @@ async fn deploy(
         verb.to_owned()
     };
     replay::fetch_images(context, &mut state, revision).await?;
-    let mut replayed = replay::load(context, &state, revision).await?;
+    let mut replayed = replay::load(context, &state, revision, &up.unchanged).await?;
+    let mut restored = BTreeSet::new();
+    for (name, service) in replayed.revision.services.iter().filter(|_| up.rollback) {
+        if let Some(current) = state.record.version_of(name, &state.running) {
+            // A host mounts the file of a secret, so its content is no part of a fingerprint.
+            for secret in service.changed_secrets(&current.services[name]) {
+                up.unchanged.remove(name);
+                restored.insert(secret.clone());
+            }
+        }
+    }
     if up.rollback {
         replay::skip_completed_tools(&mut replayed.project, &state.record.completed);
     }
@@ -230,7 +253,12 @@ async fn deploy(
         replay::restore_data(context, &state, &up, &mut observed).await?;
     }
     let mut plan = context.plan_from(&goal, &observed).await?;
-    replay::check_files(context, &mut intent, &up, &plan).await?;
+    // A source returns to what ran a moment ago.
+    let must_match = verb == "rollback" && !up.allow_empty_volumes && !context.is_from_source();
+    live_files::check(context, &mut intent, &up, &plan, must_match).await?;
+    if !restored.is_empty() {
+        context.notice(Notice::RestoredSecrets(Vec::from_iter(restored)));
+    }
     // A service that was stopped then, and has been deployed since.
     let is_newer = |name: &&String| {
         !up.unchanged.contains(*name)
@@ -272,11 +300,6 @@ async fn deploy(
         incomplete: false,
         ..intent
     };
-    let has_definition = up.rollback && !context.options.dry_run && intent.is_deployable_file();
-    let was_down = state.running.services.is_empty();
-    if has_definition {
-        settings::ask_for_files(context).await;
-    }
 
     if verb == "rollback" {
         // A rollback that is refused leaves the source as it is.
@@ -286,9 +309,7 @@ async fn deploy(
     }
     state.execute(context, &up, &plan, intent, verb).await?;
     context.finish(&goal).await?;
-    if has_definition {
-        settings::after_rollback(context, was_down).await?;
-    }
+    settings::follow(context).await?;
     if up.wait
         && !context.options.dry_run
         && let Err(error) = routes::check_certificates(context).await

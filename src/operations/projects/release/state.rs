@@ -1,10 +1,13 @@
 //! A project's record together with what runs, as a command that changes the project starts from it.
 
+use std::collections::BTreeMap;
+
 use orc_base::Result;
 use orc_compose::job::notice::Report;
 use orc_compose::plan::Down;
 use orc_compose::record::data::{DataMount, DataSource};
 use orc_compose::record::judge::Evidence;
+use orc_compose::record::secrets::Value;
 use orc_compose::record::{Location, Record, Running};
 use orc_compose::state::observe::Observed;
 
@@ -20,6 +23,8 @@ pub(crate) struct RecordedState {
     pub(crate) running: Running,
     pub(crate) observed: Observed,
     stored: Record,
+    /// The values of secrets that follow the next write of the record, by ID.
+    pub(super) secrets: BTreeMap<String, Value>,
 }
 
 impl RecordedState {
@@ -33,6 +38,7 @@ impl RecordedState {
             stored,
             running,
             observed,
+            secrets: BTreeMap::new(),
         };
         this.take_inventory(context).await?;
         let now = context.world.now();
@@ -93,6 +99,16 @@ impl RecordedState {
             record::write(context, &mut self.record, &self.running, was_on_cluster).await?;
             self.stored.clone_from(&self.record);
         }
+        for (id, value) in self
+            .secrets
+            .extract_if(.., |id, _| self.record.secrets.contains(id))
+        {
+            context
+                .world
+                .records
+                .set_secret(&context.project.name, &id, Some(&value), context.location())
+                .await?;
+        }
         Ok(())
     }
 
@@ -126,7 +142,7 @@ impl RecordedState {
         !context.turn.expiry.has_expired() && observation.await.is_ok()
     }
 
-    /// After `down`, forgets what it has deleted. With its volumes, a project also loses its target.
+    /// After `down`, forgets what it has deleted. With its volumes, a project also loses its target and its secrets.
     pub(crate) fn forget(&mut self, context: &ProjectContext<'_>, options: &Down) {
         let (project, data) = (context.project, &mut self.record.data);
         let is_down = |service: &str| {
@@ -142,6 +158,7 @@ impl RecordedState {
             });
             if options.services.is_empty() {
                 (self.record.location, data.origin) = (None, None);
+                self.record.retain_secrets(|_| false);
             }
         } else {
             // The next `up` replaces them, as Compose does, and names them if they still exist.

@@ -5,18 +5,20 @@ use std::collections::BTreeMap;
 use orc_base::{Error, Result, Time};
 use orc_compose::job::notice::Report;
 use orc_compose::job::reply::Reply;
+use orc_compose::model::protection::BACKUP;
 use orc_compose::plan::{BuildPolicy, Goal, PullPolicy, Recreate, Up};
 use orc_compose::record::Revision;
 use orc_compose::state::observe::Observed;
 use orc_host::journal::Entry;
 
 use crate::context::ProjectContext;
-use crate::data::journal;
+use crate::data::{journal, policy};
+use crate::files::manifest;
 use crate::protection::settings::{self, Protection};
 use crate::protection::standby::Standbys;
 use crate::release::revision::{amend, check_member, mark_failed};
 use crate::release::state::RecordedState;
-use crate::release::{crash_loops, verdict};
+use crate::release::{crash_loops, secrets, verdict};
 use crate::{record, routes};
 
 /// `up` without attaching. The caller holds the project's lock.
@@ -197,11 +199,18 @@ pub(crate) async fn deploy(
 ) -> Result<()> {
     let unfinished = journal::check_start(context, options.allow_empty_volumes).await?;
     let has_journal = !observed.inherited_volumes.is_empty();
-    let state = RecordedState::open(context, observed).await?;
+    let mut state = RecordedState::open(context, observed).await?;
     check_member(context, &state.record)?;
     let prepare = async {
         let protection = match verb {
-            "up" => Some(Protection::prepare(context).await?),
+            "up" => {
+                context.warn_all(&policy::apply(
+                    context,
+                    options,
+                    settings::fewer_backups(context).await?.as_slice(),
+                )?);
+                Some(Protection::prepare(context, None).await?)
+            }
             _ => None,
         };
         Ok((
@@ -215,14 +224,9 @@ pub(crate) async fn deploy(
         Ok(prepared) => prepared,
         Err(error) => return Err(state.reject(context, options, verb, error).await),
     };
-    let intent = state.describe(context, &plan, verb)?;
-    if !plan.is_empty()
-        && let Err(error) = settings::supply_files(context).await
-    {
-        context.warn(&format!(
-            "backups may lack the secrets of this release: {error}"
-        ));
-    }
+    let mut intent = state.describe(context, &plan, verb)?;
+    manifest::use_servers_copies(context, &mut intent).await?;
+    state.secrets = secrets::identify(context, &state.record, &mut intent).await;
     if let Err(failure) = Box::pin(state.execute(context, options, &plan, intent, verb)).await {
         context.world.job.check_inputs()?;
         if let Some(protection) = protection
@@ -245,8 +249,8 @@ pub(crate) async fn deploy(
     Ok(())
 }
 
-/// All steps of `up`, the keys in which each service differs from what runs, and the volumes with new standby
-/// settings. `context` must be in dry-run mode.
+/// All steps of `up`, the keys in which each service differs from what runs, and the standby and backup settings that
+/// change. `context` must be in dry-run mode.
 pub(crate) async fn preview(context: &ProjectContext<'_>, options: Up) -> Result<Reply> {
     let (options, observed) = context.confirm_volume_recreation(options).await?;
     let state = RecordedState::open(context, observed).await?;
@@ -257,8 +261,15 @@ pub(crate) async fn preview(context: &ProjectContext<'_>, options: Up) -> Result
             .preview(context, &options, &state.observed)
             .await?,
     );
-    let standbys = Standbys::prepare(context).await?;
+    let standbys = Standbys::prepare(context, false).await?;
     plan.warnings.extend(standbys.warnings);
+    plan.warnings.extend(
+        context
+            .world
+            .job
+            .new_warnings(&mut state.record.warned.clone(), false),
+    );
+    let mut backups = settings::changes(context).await?;
     let intent = Revision::describe(context.project, &state.observed, context.world.now(), "up")?;
     let (mut by_revision, mut keys) = (BTreeMap::new(), BTreeMap::new());
     for name in context.project.services.keys() {
@@ -270,7 +281,15 @@ pub(crate) async fn preview(context: &ProjectContext<'_>, options: Up) -> Result
             keys.extend(changed.remove_entry(name));
         }
     }
+    for (name, keys) in &keys {
+        backups.extend(
+            keys.iter()
+                .any(|key| key.starts_with(BACKUP))
+                .then(|| format!("hooks of {name}")),
+        );
+    }
     Ok(Reply::Planned {
+        backups,
         outline: plan.outline(),
         changed_keys: keys,
         standbys: standbys.changed,

@@ -24,7 +24,7 @@ use orc_kube::{ListOptions, Scope};
 use orc_notation::reference;
 
 use crate::context::ProjectContext;
-use crate::data::{guard, inventory, writers};
+use crate::data::{inventory, policy, survey, writers};
 use crate::files;
 use crate::scoped::check::without_builds;
 use crate::stack::deployment::{self, DeployRequest};
@@ -175,10 +175,11 @@ pub(crate) async fn prepare(
     }
     let scope = up.scope(context.project)?;
     let data = inventory::read(context, observed).await?;
-    let warnings = guard::check(context, up, &data, observed).await?;
+    let warnings = survey::check(context, up, &data, observed).await?;
     let mut sent = context.project.clone();
     let ties = files::ties::add(context, &mut sent, up, &data, job).await?;
     let transfer = files::prepare(context.world, &mut sent, up, &data, context.location()).await?;
+    let replaced = policy::apply(context, up, &transfer.findings)?;
     images::pin_mounts(&*context.world.host, &mut sent).await?;
     let sent = select_services(&sent, up)?;
     let project = select_services(context.project, up)?;
@@ -197,9 +198,20 @@ pub(crate) async fn prepare(
     let mut stack =
         deployment::desired_stack(&context.with_project(&sent), &request, &deployed.services)
             .await?;
+    // The others say how a cluster differs from a host.
+    let is_fault = |text: &String| project.findings.iter().any(|finding| finding.text == *text);
     stack
         .warnings
-        .extend(transfer.warnings.iter().cloned().chain(warnings));
+        .extract_if(.., |text| !is_fault(text))
+        .for_each(|text| context.world.warn_once(text));
+    stack.warnings.extend(
+        transfer
+            .warnings
+            .iter()
+            .cloned()
+            .chain(replaced)
+            .chain(warnings),
+    );
     stack.sent.clone_from(&transfer.sent);
     if up.no_deps {
         let is_selected = |name: &str| scope.contains(deployed.key(name));
@@ -234,7 +246,7 @@ pub(crate) async fn prepare(
         &data.anonymous,
     )
     .await?;
-    ties.finish(&mut stack, &deployed, up);
+    ties.finish(context.world, &mut stack, &deployed, up);
     let usages = writers::on_cluster(context, up, &stack.services, &deployed, &transfer);
     stack.usages = Box::pin(usages).await?;
     check::check_surroundings(context, up, &stack, &deployed).await?;

@@ -156,9 +156,8 @@ pub(crate) async fn down(context: &ProjectContext<'_>, options: Down) -> Result<
     }
     if options.volumes && named.is_empty() {
         journal::forget(context).await?;
+        settings::forget_secrets(context).await?;
     }
-    if named.is_empty() {
-        settings::unregister(context).await?;
-    }
+
     Ok(())
 }

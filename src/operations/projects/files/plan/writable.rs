@@ -53,9 +53,7 @@ impl Planner<'_> {
             MountSource::OtherPath(path.clone())
         };
         let in_place = self.replacement(root, backing, false);
-        if is_absent && server.volume_node(&name).is_none() {
-            self.check_checkout(root)?;
-        }
+
         if [client_kind, remote].contains(&PathKind::Special) || is_absent && !self.may_create(root)
         {
             return Ok(Some(in_place));
@@ -123,14 +121,19 @@ impl Planner<'_> {
             .as_deref()
             .map_or(planned.node.clone(), |node| server.node_key(node));
         let is_shared = server.is_local && node.is_empty() && self.is_bound(&planned, root);
-        if !is_config && client_kind.has_content() && !is_shared && path == root {
-            self.transfer.warnings.push(format!(
+        let stat = project.paths.stat(root);
+        if !is_config
+            && client_kind.has_content()
+            && stat.has_visible_files
+            && !is_shared
+            && path == root
+            && !self.up.is_restore
+        {
+            self.world.job.warn_once(format!(
                 "{} is writable, so its data stays in volume {} and local changes are not sent: if services only read it, add `:ro` and deploy once with `--allow-empty-volumes`",
-                with_location(project, root),
-                planned.name
-            ));
+                with_location(project, root), planned.name), &stat.digest.unwrap_or_default());
         } else if server.nodes.len() > 1 && planned.attach.path.is_some() {
-            self.transfer.warnings.push(format!(
+            self.world.warn_once(format!(
                 "{} is writable, so its services stay on node {}",
                 with_location(project, root),
                 server.node_name(&node)
@@ -194,9 +197,10 @@ impl Planner<'_> {
             is_config,
         )
         .await?;
-        self.transfer
-            .warnings
-            .extend(warning.filter(|_| !is_config || is_mounted));
+        match warning.filter(|_| !is_config || is_mounted) {
+            Some(text) if chosen != root => self.world.warn_once(text),
+            warning => self.transfer.warnings.extend(warning),
+        }
         Ok(chosen)
     }
 
@@ -378,9 +382,9 @@ impl Planner<'_> {
                 .volume_node(&name)
                 .filter(|node| !node.is_empty())
             {
-                self.transfer.warnings.push(format!("{} has its data in volume {name} on node {node}, so tasks on other nodes start from an outdated copy", with_location(self.project, root)));
+                self.world.warn_once(format!("{} has its data in volume {name} on node {node}, so tasks on other nodes start from an outdated copy", with_location(self.project, root)));
             }
-            self.transfer.warnings.push(format!(
+            self.world.warn_once(format!(
 "{} is writable and its tasks may run on several nodes, so each node writes to its own copy",
                 with_location(self.project, root)
             ));
