@@ -244,10 +244,12 @@ async fn serve(
         daemon: daemon.clone(),
         storage: storage.clone(),
     });
-    let jobs: Arc<dyn Jobs> = Arc::new(orc_projects::Service::new(
+    let releases = Arc::new(orc_projects::Service::new(
         ProjectRecords::new(&daemon),
         process,
     ));
+    let jobs: Arc<dyn Jobs> = releases.clone();
+    tasks.spawn("resume releases", projects::resume(daemon.clone()));
     job_slot.set(&jobs);
     let sources = Arc::new(orc_source::Service::new(daemon.clone()));
     let deployments = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(sources.clone().run()));
@@ -288,6 +290,7 @@ async fn serve(
         tracing::info!(signal = name, "ending; containers go on");
         // Otherwise a release would fail on the closed socket, and not be repeated.
         drop(deployments);
+        releases.stop();
         stopping_member.shutdown().await;
         stopping_engine.begin_shutdown().await;
     };

@@ -12,6 +12,7 @@ use orc_compose::model::Project;
 use orc_compose::model::paths::Answers;
 use orc_compose::record::FileRevision;
 use orc_compose::state::labels::PROJECT;
+use orc_docker_api::Client;
 use orc_docker_api::projects::Caller;
 use orc_docker_api::storage::Storage;
 use orc_engine::Engine;
@@ -28,6 +29,10 @@ const STACK_BYTES: usize = 32 << 20;
 /// How long a lock waits for operations that a dead client started, so that a stuck operation cannot block
 /// the project.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A cluster may take that long to elect a leader.
+const RESUME_ATTEMPTS: usize = 30;
+const RESUME_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) struct Process {
     pub(super) daemon: Arc<Daemon>,
@@ -72,6 +77,29 @@ impl Platform for Process {
             snapshots: None,
             tenant: None,
         })
+    }
+}
+
+/// Finishes or goes on judging the releases that this daemon had in hand when it stopped.
+pub(super) async fn resume(daemon: Arc<Daemon>) {
+    let files = fs::list(&daemon.data_root.join(Document::Record.directory())).unwrap_or_default();
+    let mut open = Vec::from_iter(files.iter().filter_map(|file| file.file_stem()?.to_str()));
+    let Ok(client) = Client::connect(&daemon.socket).await else {
+        return;
+    };
+    for _ in 0..RESUME_ATTEMPTS {
+        for name in std::mem::take(&mut open) {
+            if let Ok(record) = daemon.project_record(name, false).await
+                && let Err(error) = orc_projects::resume::start(&client, name, &record).await
+            {
+                tracing::debug!(%error, project = name, "cannot resume the release yet");
+                open.push(name);
+            }
+        }
+        if open.is_empty() {
+            return;
+        }
+        tokio::time::sleep(RESUME_DELAY).await;
     }
 }
 

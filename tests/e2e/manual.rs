@@ -81,6 +81,22 @@ fn commands_print_what_the_three_server_guide_shows() {
     run_pages(&lab_with_daemon("servers"), &preludes, &pages);
 }
 
+#[test]
+#[ignore = "needs sshd: run `make guides`"]
+fn a_release_outlives_its_ssh_connection() {
+    let preludes = [
+        "routes/prelude",
+        "manual/images",
+        "manual/servers",
+        "manual/cut",
+    ];
+    run_pages(
+        &lab_with_daemon("cut"),
+        &preludes,
+        &["$ kill $(jobs -p)".to_owned()],
+    );
+}
+
 /// These pages show no output, so a transcript runs their blocks and checks the effect.
 fn run_blocks(lab: &Lab, name: &str) {
     let preludes = ["routes/prelude", "manual/images", "manual/servers"];

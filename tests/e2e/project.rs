@@ -217,6 +217,8 @@ transcripts! {
     failed_releases: host, cluster;
     verdicts: host, cluster;
     jobs: host, cluster;
+    routed_updates: host, cluster;
+    cluster_defaults: host;
     obstacles: cluster;
     mounts: host, cluster;
     changes: host, cluster;

@@ -1,8 +1,11 @@
-//! Mixes lost nodes, backups, restores and the releases of an editor into the edits.
+//! Mixes lost nodes, killed jobs, pushes, backups, restores and the releases of an editor into the edits.
+
+use std::collections::BTreeSet;
 
 use crate::generator::Sequence;
+use crate::held::Held;
 use crate::model::{Data, Snapshot};
-use crate::{Command, System};
+use crate::{Command, Contents, System};
 
 const STEPS: usize = 8;
 
@@ -13,8 +16,10 @@ pub trait ClusterSystem: System {
     fn use_kubeconfig(&mut self, is_used: bool);
     /// Whether the latest revision is an editor's.
     fn has_author(&mut self) -> bool;
-    /// Returns the backup's ID.
+    /// `backup create --keep last=1`. Returns the backup's ID.
     fn back_up(&mut self) -> Result<String, String>;
+    fn backups(&mut self) -> BTreeSet<String>;
+    fn read_backup(&mut self, id: &str) -> Contents;
     /// `backup restore --force ID`, in `directory`.
     fn restore(&mut self, directory: &str, id: &str) -> Result<(), String>;
 }
@@ -31,12 +36,12 @@ pub fn run_on_cluster<S: ClusterSystem>(system: &mut S, seed: u64, has_editor: b
     sequence.add_service();
     sequence.release_all();
     sequence.hand_over();
-    let mut backups = Vec::new();
+    let (mut backups, mut held) = (Vec::new(), Held::default());
     for _ in 0..STEPS {
         let is_editor = has_editor && sequence.below(3) > 0;
         sequence.log += &format!("\n# with a kubeconfig: {is_editor}\n");
         sequence.system.use_kubeconfig(is_editor);
-        match sequence.below(8) {
+        match sequence.below(10) {
             0 => {
                 sequence.release_all();
                 sequence.check(&Command::LoseNode);
@@ -46,7 +51,16 @@ pub fn run_on_cluster<S: ClusterSystem>(system: &mut S, seed: u64, has_editor: b
                 sequence.back_up_or_restore(&mut backups);
             }
             3 if has_editor => sequence.check_rights(is_editor),
+            3 => {
+                sequence.release_all();
+                sequence.change_version(None);
+                sequence.check(&Command::Push);
+            }
+            4 => sequence.restart_during_release(),
             _ => sequence.step(),
+        }
+        if sequence.backup_settings.is_some() {
+            sequence.check_retention(&mut held);
         }
     }
     sequence.check(&Command::Down);
@@ -54,12 +68,14 @@ pub fn run_on_cluster<S: ClusterSystem>(system: &mut S, seed: u64, has_editor: b
 
 impl<S: ClusterSystem> Sequence<'_, S> {
     fn back_up_or_restore(&mut self, backups: &mut Vec<(String, Snapshot)>) {
+        let existing = self.system.backups();
+        backups.retain(|(id, _)| existing.contains(id));
         if backups.is_empty() || self.below(3) == 0 {
             self.release_all();
             let id = self.system.back_up();
             let id = id.unwrap_or_else(|error| panic!("{}the backup failed: {error}", self.log));
             self.log += &format!("\n# backup {id}\n");
-            backups.push((id, self.model.snapshot()));
+            *backups = vec![(id, self.model.snapshot())];
             self.step();
         }
         let (id, snapshot) = &backups[self.below(backups.len())];
@@ -69,6 +85,23 @@ impl<S: ClusterSystem> Sequence<'_, S> {
         }
         self.model.restore(snapshot, None);
         self.check_state();
+    }
+
+    /// As a schedule would, at whatever state the last step has left.
+    fn check_retention(&mut self, held: &mut Held) {
+        let result = self.system.back_up();
+        self.log += &format!("\n# scheduled backup: {result:?}\n");
+        assert!(
+            result.is_ok() || self.model.running.is_empty(),
+            "{}the backup failed",
+            self.log
+        );
+        let lost = held.lost(&self.system.backups(), |id| self.system.read_backup(id));
+        assert!(
+            lost.is_empty(),
+            "{}no backup has {lost:?} any more",
+            self.log
+        );
     }
 
     /// A release names its editor, who cannot mount a path of a node.

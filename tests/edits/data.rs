@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use steps::run;
 
-use crate::{Seen, System};
+use crate::{Contents, Seen, System};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
@@ -71,7 +71,7 @@ pub trait DataSystem: System {
     /// The IDs in the repository, without asking orc.
     fn backups(&mut self) -> BTreeSet<String>;
     /// The rows that restic finds, by the volume's key or the last component of the path.
-    fn read_backup(&mut self, id: &str) -> BTreeMap<String, Vec<u32>>;
+    fn read_backup(&mut self, id: &str) -> Contents;
     /// Asserts that restic finds no damage.
     fn check_repository(&mut self);
     /// Removes the volumes `NAME.KIND-TIME`, and returns their rows.

@@ -54,6 +54,9 @@ pub fn run<S: System>(system: &mut S, seed: u64, steps: u32) {
         if sequence.counter.is_multiple_of(4) {
             sequence.deploy_copy();
         }
+        if !S::IS_LAB && sequence.counter.is_multiple_of(7) {
+            sequence.restart_during_release();
+        }
     }
     sequence.check(&Command::Down);
 }
@@ -330,6 +333,15 @@ impl<'s, S: System> Sequence<'s, S> {
         });
     }
 
+    pub(crate) fn restart_during_release(&mut self) {
+        self.release_all();
+        for name in Vec::from_iter(self.model.file.keys().cloned()) {
+            self.change_version(Some(name));
+        }
+        let steps = self.below(200) as u32;
+        self.check(&Command::RestartedUp { steps });
+    }
+
     /// Whether a service can be deployed alone: nothing else has its port or data, or the network that is edited.
     fn is_independent(&self, name: &str) -> bool {
         let own = &self.model.file[name];
@@ -477,10 +489,18 @@ impl<'s, S: System> Sequence<'s, S> {
     }
 
     pub(crate) fn check(&mut self, command: &Command) {
-        let (file, before, row) = (self.file(), self.model.clone(), self.number());
+        let (mut file, before, row) = (self.file(), self.model.clone(), self.number());
+        if matches!(command, Command::Rollback { .. }) && row.is_multiple_of(2) {
+            file = file.replace("environment: [V=", "user: '${UNSET:?}', environment: [V=9");
+        }
         let (has_succeeded, output) = self.system.execute(&self.directory, &file, command);
         self.commands += 1;
-        if has_succeeded && matches!(command, Command::Up { .. } | Command::HandOver { .. }) {
+        if has_succeeded
+            && matches!(
+                command,
+                Command::Up { .. } | Command::RestartedUp { .. } | Command::HandOver { .. }
+            )
+        {
             self.is_protected = self.protects == Some(true);
         }
         self.log += &format!("\n{file}$ cd {}; {command:?}\n{output}\n", self.directory);
@@ -495,6 +515,12 @@ impl<'s, S: System> Sequence<'s, S> {
             self.model.observe(row),
             "{log}wrong services or data"
         );
+        for version in self.system.good_versions() {
+            assert!(
+                self.model.worked.contains(&version),
+                "{log}{version:?} counts as good, but has never worked"
+            );
+        }
         for name in self.model.running.keys() {
             let is_named = |line: &str| {
                 line.contains(&format!("services.{name}.")) && line.contains("left behind")

@@ -1,11 +1,13 @@
 //! Generates sequences of edits to the project `shop` and of commands on it, and checks a [`System`] against a model.
 //!
 //! The model uses none of orc's code. It says which version of each service runs, and which rows that must see.
-//! No directory may have two writers at any moment, except for the replicas of a scaled service.
+//! No directory may have two writers at any moment, except for the replicas of a scaled service. A good revision has run,
+//! a rollback does not depend on the checkout, and every command ends.
 
 mod cluster;
 pub mod data;
 mod generator;
+mod held;
 mod model;
 mod pushes;
 
@@ -14,6 +16,7 @@ use std::ops::Range;
 
 pub use cluster::{ClusterSystem, run_on_cluster};
 pub use generator::run;
+pub use held::Contents;
 pub use pushes::run_with_pushes;
 
 /// Defines the shell functions `rows` and `append ROW` in the container of any service.
@@ -42,10 +45,16 @@ pub enum Command {
         service: String,
         version: u32,
     },
+    /// `up --remove-orphans`, whose job ends after that many steps, as it does with its daemon. Unless the daemon resumes
+    /// it, the user runs it again.
+    RestartedUp {
+        steps: u32,
+    },
     /// `up --remove-orphans` on the other target.
     HandOver {
         to_cluster: bool,
     },
+    /// The checkout may be damaged.
     Rollback {
         has_checkout: bool,
     },
@@ -91,7 +100,7 @@ pub struct Seen {
 }
 
 pub trait System {
-    /// Whether it has real containers and several nodes. Only then [`run`] uses `Run` and `LoseNode`.
+    /// Whether it has real containers and several nodes. Only then [`run`] uses `Run` and `LoseNode`, and not `RestartedUp`.
     const IS_LAB: bool;
 
     /// The directory for checkouts and absolute paths.
@@ -101,6 +110,10 @@ pub trait System {
     fn execute(&mut self, directory: &str, file: &str, command: &Command) -> (bool, String);
     /// Returns what runs, and then appends `row` to the data of each service.
     fn observe(&mut self, row: u32) -> BTreeMap<String, Seen>;
+    /// The versions of the services in the revisions that a rollback may return to, if the system can tell.
+    fn good_versions(&mut self) -> Vec<(String, u32)> {
+        Vec::new()
+    }
 }
 
 /// `SEEDS` seeds from `FIRST_SEED` on.

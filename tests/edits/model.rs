@@ -1,6 +1,6 @@
 //! What must run after each command, and with which data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Command, Seen};
 
@@ -88,6 +88,10 @@ pub(crate) struct Model {
     pub(crate) has_failed: bool,
     /// How many of the oldest good states may have lost their volumes to a prune.
     pruned: usize,
+    /// Changes whenever data may have been created anew.
+    pub(crate) generation: u32,
+    /// The versions that have run without a fault.
+    pub(crate) worked: BTreeSet<(String, u32)>,
     homes: BTreeMap<Data, u32>,
     rows: BTreeMap<Store, Vec<u32>>,
 }
@@ -102,7 +106,9 @@ impl Model {
                 scale,
             } => return self.up(service.as_ref(), *remove_orphans, scale.as_ref()),
             Command::KilledUp { service, .. } => return self.up(Some(service), false, None),
+            Command::RestartedUp { .. } => return self.up(None, true, None),
             Command::HandOver { to_cluster } => {
+                self.generation += 1;
                 self.is_on_cluster = *to_cluster;
                 return self.up(None, true, None);
             }
@@ -130,7 +136,10 @@ impl Model {
             Command::Run { service, row } => self.append(service, *row),
             Command::UnconfirmedDown | Command::UpCopy => return false,
             Command::Down => self.running.clear(),
-            Command::Prune => self.pruned = self.rollback_depth().saturating_sub(1),
+            Command::Prune => {
+                self.generation += 1;
+                self.pruned = self.rollback_depth().saturating_sub(1);
+            }
             Command::Plan | Command::LoseNode => {}
         }
         true
@@ -189,7 +198,8 @@ impl Model {
         if matches!(data, Data::Relative(_))
             && !(self.is_on_cluster && self.homes.contains_key(&data))
         {
-            self.homes.insert(data, self.checkout);
+            self.generation +=
+                u32::from(self.homes.insert(data, self.checkout) != Some(self.checkout));
         }
     }
 
@@ -215,6 +225,7 @@ impl Model {
     /// Returns the rows of the mounted data that it replaces.
     pub(crate) fn restore(&mut self, snapshot: &Snapshot, only: Option<Data>) -> Vec<Vec<u32>> {
         let mounted = Vec::from_iter(self.running.keys().filter_map(|name| self.store(name)));
+        self.generation += 1;
         if only.is_none() {
             snapshot.rows.keys().for_each(|data| self.mount(*data));
             self.running.clone_from(&snapshot.services);
@@ -232,6 +243,12 @@ impl Model {
     }
 
     fn finish(&mut self) {
+        let working = self
+            .running
+            .iter()
+            .filter(|(_, service)| service.fault == Fault::None);
+        self.worked
+            .extend(working.map(|(name, service)| (name.clone(), service.version)));
         self.has_failed = self
             .running
             .values()

@@ -7,6 +7,7 @@ mod crashes;
 pub mod diagnosis;
 pub mod hook;
 mod late_labels;
+mod listening;
 pub(crate) mod rollout;
 pub(crate) mod stop;
 pub mod swarm;
@@ -545,12 +546,14 @@ impl<'a> Step<'a> {
                 name,
                 min_ready: steady,
                 canary,
-                ..
+                failure_policy,
             } => {
                 let on_progress = |text: String| self.emit("Waiting", Phase::Waiting(text));
                 wait::wait_stable(host, changes, name, *steady, &on_progress).await?;
                 if *canary {
                     canary::wait(host, name, &on_progress).await
+                } else if failure_policy.old_container.is_some() {
+                    listening::wait(host, name, &on_progress).await
                 } else {
                     Ok(())
                 }

@@ -68,6 +68,9 @@ pub struct Record {
     /// The digests of the lasting warnings that a release has shown.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub warned: BTreeSet<String>,
+    /// The job of the unfinished revision goes on after a restart of the daemon of `node`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub resumes: bool,
     /// The command gets a revision of its own, even if it changes nothing.
     #[serde(skip)]
     pub keeps_latest: bool,

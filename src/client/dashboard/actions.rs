@@ -18,6 +18,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::backend::Backend;
+use crate::holdings::Holdings;
 use crate::projects::Operation;
 
 /// How many containers are started or stopped at the same time.
@@ -120,7 +121,7 @@ pub(crate) async fn perform(backend: &Backend, action: Action) -> Result<String>
             )?);
         }
         Action::Service { name, verb } => {
-            return Ok(service_action(daemon, &name, verb).await?.join("\n"));
+            return Ok(as_warnings(&service_action(daemon, &name, verb).await?));
         }
         Action::Object {
             kind,
@@ -146,15 +147,20 @@ pub(crate) async fn perform(backend: &Backend, action: Action) -> Result<String>
             if availability == Availability::Drain {
                 let stranded =
                     orc_commands::cluster::stranded_volume_warnings(daemon, &node.name, false);
-                return Ok(stranded.await.join("\n"));
+                return Ok(as_warnings(&stranded.await));
             }
         }
         Action::RemoveImage { names } => {
+            let held = Holdings::read(daemon).await?;
             for name in names {
+                held.check_image(&daemon.inspect_image(&name).await?.id, &name)?;
                 daemon.remove_image(&name, false).await?;
             }
         }
-        Action::RemoveVolume { name } => daemon.remove_volume(&name, false).await?,
+        Action::RemoveVolume { name } => {
+            Holdings::read(daemon).await?.check_volume(&name)?;
+            daemon.remove_volume(&name, false).await?;
+        }
         Action::Prune { target } => {
             return Ok(format!(
                 "Reclaimed {}",
@@ -163,6 +169,11 @@ pub(crate) async fn perform(backend: &Backend, action: Action) -> Result<String>
         }
     }
     Ok(String::new())
+}
+
+/// The page keeps a message with such a line until it is dismissed.
+fn as_warnings(texts: &[String]) -> String {
+    Vec::from_iter(texts.iter().map(|text| format!("warning: {text}"))).join("\n")
 }
 
 async fn container_action(daemon: &Client, id: String, verb: ContainerVerb) -> Result<()> {

@@ -28,6 +28,8 @@ pub(crate) struct Backend {
     pub(crate) daemon: Arc<Client>,
     pub(crate) projects: Projects,
     pub(crate) vault: Arc<Vault>,
+    /// The requests of the actions in progress, so that a page that is reloaded still shows them.
+    pub(crate) running: parking_lot::Mutex<Vec<serde_json::Value>>,
     pub(crate) cluster: Mutex<Option<Arc<RemoteObjects>>>,
 }
 

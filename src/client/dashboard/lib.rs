@@ -16,6 +16,7 @@ mod backend;
 mod backups;
 mod browser;
 mod hide;
+mod holdings;
 mod projection;
 mod projects;
 mod read;

@@ -8,8 +8,8 @@ use orc_base::{Error, Result};
 use orc_compose::converge::MAX_CONCURRENCY;
 use orc_compose::job::request::{Change, Replay};
 use orc_compose::model::Project;
-use orc_compose::plan::Up;
-use orc_compose::record::Record;
+use orc_compose::plan::{Down, Restart, Start, Stop, Up};
+use orc_compose::record::{Location, Record, ServiceRevision};
 use orc_compose::state::names;
 use orc_compose::yaml::documents::{self, Document};
 use orc_deploy::connection::Connection;
@@ -37,10 +37,11 @@ pub(crate) enum Operation {
     Rollback {
         revision: u64,
     },
-    /// After `down`, deploys the last good revision again.
-    Start,
-    Stop,
-    Restart,
+    /// Deploys again what the last good revision has and the project lacks.
+    Start(Selection),
+    Stop(Selection),
+    Restart(Selection),
+    Remove(Selection),
     Redeploy,
     /// Deploys the commit of its source.
     Sync,
@@ -57,6 +58,13 @@ pub(crate) enum Operation {
     NextRun {
         service: String,
     },
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Selection {
+    /// Empty for all.
+    #[serde(default)]
+    services: Vec<String>,
 }
 
 /// A verification has deep futures.
@@ -121,7 +129,7 @@ async fn perform(session: &dyn Connection, project: String, operation: Operation
     };
     match operation {
         Operation::Revisions => {
-            return revisions(work.record().await?, &named.name);
+            return revisions(&work.record().await?, &named.name);
         }
         Operation::Outdated => {
             return Ok(json!(orc_deploy::images::outdated::list(&work, &[]).await?));
@@ -136,23 +144,74 @@ async fn perform(session: &dyn Connection, project: String, operation: Operation
         Operation::Scale { service, replicas } => {
             commands::replay(&work, Replay::Scale(service, replicas), Up::default()).await?;
         }
-        Operation::Start if work.containers(&[]).await?.is_empty() => {
+        Operation::Start(Selection { services }) => {
             let record = work.record().await?;
-            let last = record
-                .good()
-                .next()
-                .or(record.revisions.last())
-                .map(|last| last.number);
-            commands::replay(&work, Replay::Rollback(last), Up::default()).await?;
+            let existing: Vec<String> = match work.location {
+                Location::Host => work
+                    .containers(&[])
+                    .await?
+                    .iter()
+                    .map(|one| format!("{}_{}", named.name, names::service(one)))
+                    .collect(),
+                Location::Cluster => session
+                    .membership()
+                    .await?
+                    .services()
+                    .await?
+                    .list_services()
+                    .await?
+                    .into_iter()
+                    .map(|one| one.spec.name)
+                    .collect(),
+            };
+            let is_missing = |(name, service): (&String, &ServiceRevision)| {
+                !service.stopped
+                    && service.replicas != Some(0)
+                    && !existing.contains(&format!("{}_{name}", named.name))
+            };
+            match record.good().next().or(record.revisions.last()) {
+                Some(last) if services.is_empty() && last.services.iter().any(is_missing) => {
+                    commands::replay(&work, Replay::Rollback(Some(last.number)), Up::default())
+                        .await?;
+                }
+                _ => {
+                    commands::change_recorded_state(
+                        &work,
+                        Change::Start(Start {
+                            services,
+                            ..Start::default()
+                        }),
+                    )
+                    .await?;
+                }
+            }
         }
-        Operation::Start => {
-            commands::change_recorded_state(&work, Change::Start(Default::default())).await?;
+        Operation::Stop(Selection { services }) => {
+            commands::change_recorded_state(
+                &work,
+                Change::Stop(Stop {
+                    services,
+                    timeout: None,
+                }),
+            )
+            .await?;
         }
-        Operation::Stop => {
-            commands::change_recorded_state(&work, Change::Stop(Default::default())).await?;
+        Operation::Restart(Selection { services }) => {
+            commands::change_recorded_state(
+                &work,
+                Change::Restart(Restart {
+                    services,
+                    ..Restart::default()
+                }),
+            )
+            .await?;
         }
-        Operation::Restart => {
-            commands::change_recorded_state(&work, Change::Restart(Default::default())).await?;
+        Operation::Remove(Selection { services }) => {
+            work.submit(Change::Down(Down {
+                services,
+                ..Down::default()
+            }))
+            .await?;
         }
         Operation::Redeploy => {
             commands::replay(&work, Replay::Redeploy, waiting).await?;
@@ -181,17 +240,23 @@ async fn perform(session: &dyn Connection, project: String, operation: Operation
 
 /// The revisions of a project, oldest first. The Compose file is parsed so that its values can be
 /// hidden.
-fn revisions(record: Record, project: &str) -> Result<Value> {
+fn revisions(record: &Record, project: &str) -> Result<Value> {
     let mut revisions = Vec::new();
-    for revision in record.revisions {
+    for (index, revision) in record.revisions.iter().enumerate() {
+        let changes =
+            revision.changes(index.checked_sub(1).map(|before| &record.revisions[before]));
+        let dormant = revision
+            .services
+            .iter()
+            .filter(|(_, service)| service.replicas == Some(0));
         let file = documents::read(project, &revision.text)?
             .first()
             .map(Document::json)
             .unwrap_or_default();
         let images = revision
             .services
-            .into_iter()
-            .map(|(name, service)| (name, Value::from(service.image_id)));
+            .iter()
+            .map(|(name, service)| (name, Value::from(&*service.image_id)));
         revisions.push(json!({
             "number": revision.number,
             "time": revision.time,
@@ -199,6 +264,8 @@ fn revisions(record: Record, project: &str) -> Result<Value> {
         "commit": revision.commit,
             "status": revision.outcome.as_str(),
             "file": file,
+            "changes": Vec::from_iter(changes.iter().map(|(name, reasons)| json!({ "name": name, "type": reasons.join(", ") }))),
+            "dormant": Vec::from_iter(dormant.map(|(name, _)| json!({ "name": name }))),
             "images": Value::from_iter(images),
         }));
     }

@@ -16,6 +16,7 @@ use serde_json::json;
 use crate::auth::{Authenticator, is_same_origin};
 use crate::backend::Backend;
 use crate::hide::{self, Format};
+use crate::holdings::Holdings;
 use crate::read::ReadRequest;
 use crate::reply::{self, Reply};
 use crate::{actions, projects, terminal, websocket};
@@ -89,6 +90,17 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
             let number = number.map_err(|_| Error::invalid("invalid `number`"))?;
             Ok(reply::json(&backend.vault.reveal(number)?.into()))
         }
+        ("GET", "/api/running") => Ok(reply::json(&backend.running.lock().clone().into())),
+        ("GET", "/api/holdings") => Ok(reply::json(&json!(Holdings::read(&backend.daemon).await?))),
+        ("GET", "/api/stranded") => Ok(reply::json(
+            &orc_commands::cluster::stranded_volume_warnings(
+                &*backend.daemon,
+                &parameter("node"),
+                false,
+            )
+            .await
+            .into(),
+        )),
         ("GET", "/api/outdated") => {
             let rows = backend
                 .projects
@@ -153,12 +165,19 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
                 .await;
             let body =
                 body.map_err(|error| Error::invalid(format!("read the request: {error}")))?;
-            let action = serde_json::from_slice(&body.to_bytes());
+            let request: serde_json::Value =
+                serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
+            let action = serde_json::from_value(request.clone());
             let action =
                 action.map_err(|error| Error::invalid(format!("invalid action: {error}")))?;
             // Spawned so that the action continues if the page is closed.
-            let result =
-                tokio::spawn(async move { actions::perform(&backend, action).await }).await;
+            let result = tokio::spawn(async move {
+                backend.running.lock().push(request.clone());
+                let result = actions::perform(&backend, action).await;
+                backend.running.lock().retain(|other| *other != request);
+                result
+            })
+            .await;
             let message = result.map_err(|error| Error::internal(error.to_string()))??;
             Ok(reply::json(&json!({ "message": message })))
         }

@@ -46,6 +46,7 @@ impl Dashboard {
                 daemon,
                 projects,
                 vault: Default::default(),
+                running: Default::default(),
                 cluster: Default::default(),
             }),
             listener,

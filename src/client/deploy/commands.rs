@@ -213,7 +213,7 @@ pub async fn finish_replay(
     };
     let (action, scale) = match which {
         Replay::Rollback(_) => (Action::Rollback, None),
-        Replay::Redeploy | Replay::Failover => (Action::Redeploy, None),
+        Replay::Redeploy | Replay::Failover | Replay::Resume => (Action::Redeploy, None),
         Replay::Scale(service, replicas) => (Action::Scale, Some((service, replicas))),
     };
     let request = Request {

@@ -72,7 +72,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
         Impact::Namespace,
         "com.docker.stack.image orc.dev/after orc.dev/at-most-one orc.dev/autoscale orc.dev/autoscale-*
          orc.dev/autoscaling-v2 orc.dev/canary orc.dev/canary-state orc.dev/compose orc.dev/constraints-from-file
-         orc.dev/ends orc.dev/forced orc.dev/idle-replicas orc.dev/idle-timeout orc.dev/iteration
+         orc.dev/ends orc.dev/forced orc.dev/idle-replicas orc.dev/idle-timeout orc.dev/image-checks orc.dev/iteration
          orc.dev/last-schedule-time orc.dev/moved-from orc.dev/relocating orc.dev/runtime-handler orc.dev/schedule
          orc.dev/path-nodes orc.dev/shared-paths orc.dev/stopped-replicas orc.dev/update",
     ),
@@ -104,7 +104,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
          com.docker.compose.service com.docker.compose.slug com.docker.compose.version com.docker.swarm.node.id
          com.docker.swarm.task com.docker.swarm.task.id com.docker.swarm.task.name orc.dev/canary-update
          orc.dev/disposable-volumes orc.dev/health-on-failure orc.dev/identity orc.dev/late-binds orc.dev/net-rate
-         orc.dev/await-attach orc.dev/proc-limits orc.dev/reserved-addresses orc.dev/systemd orc.dev/workload",
+         orc.dev/await-attach orc.dev/outbound orc.dev/proc-limits orc.dev/reserved-addresses orc.dev/systemd orc.dev/workload",
     ),
     // Read only from IngressClasses and ClusterRoleBindings, which no role in a namespace can write.
     (Setter::Writer, Impact::Cluster, "orc.dev/ingress orc.dev/own-namespace"),

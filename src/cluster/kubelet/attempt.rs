@@ -35,7 +35,7 @@ pub(crate) struct Attempt {
 /// Maximum number of characters of health check output in a pod's status.
 const MAX_HEALTH_OUTPUT_CHARS: usize = 512;
 
-/// The result of the engine's health check, which only Compose containers have.
+/// The result of the engine's health check, which only tasks have.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Health {
     /// The check passes, or there is none.

@@ -13,7 +13,7 @@ use orc_reconcile::object::ResourceExt as _;
 
 use crate::allocations::is_resized;
 use crate::attempt::{Attempt, AttemptState, Health, strip_runtime_prefix};
-use crate::desired::{DesiredPod, PodContainer};
+use crate::desired::{DesiredPod, PodContainer, RestartPolicy};
 use crate::execute::outcome::{Failure, Outcome};
 use crate::lifecycle::operation::{Operation, StopKind};
 use crate::naming::AttemptMeta;
@@ -345,6 +345,25 @@ impl PodState {
             }
         }
         unreported
+    }
+
+    /// A Compose service's restart policy concerns a process that exits. One that has ended with its node's boot, and so
+    /// with its sandbox, starts again as it would on another node.
+    pub(crate) fn restart_interrupted(&mut self, desired: &DesiredPod) {
+        if self.sandbox.is_some() || desired.restart_policy() != RestartPolicy::Always {
+            return;
+        }
+        for container in desired
+            .containers
+            .iter()
+            .filter(|container| container.is_compose)
+        {
+            if let Some(last) = self.last_attempt(container.name())
+                && reported_probe_state(desired, &last.id).is_some()
+            {
+                self.transient.forced_restarts.insert(last.id.clone());
+            }
+        }
     }
 
     /// Adds the containers that the pod status lists but the engine no longer has, because the node was

@@ -22,7 +22,6 @@ use orc_reconcile::informer::into_cached_value;
 use orc_reconcile::object::ResourceExt;
 use serde_json::{Value, json};
 
-use crate::dependencies;
 use crate::desired::DesiredPod;
 use crate::execute::context::OperationContext;
 use crate::execute::inspect::inspect_attempt;
@@ -32,7 +31,6 @@ use crate::lifecycle::decide::decide;
 use crate::lifecycle::operation::{Operation, Step};
 use crate::lifecycle::restart_all;
 use crate::mailbox::Mailbox;
-use crate::metrics;
 use crate::pod_events::{self, ResizeStep};
 use crate::pod_state::{DesiredState, PodState};
 use crate::probe::handler::ProbeResult;
@@ -41,7 +39,7 @@ use crate::resizer::Resizer;
 use crate::shared::Shared;
 use crate::snapshot::{PodSnapshot, ProbeCounts};
 use crate::status::{patch, phase};
-use crate::status_delay;
+use crate::{dependencies, metrics, status_delay};
 
 /// How long to sleep when no timer is pending.
 const IDLE_SLEEP: Duration = Duration::from_secs(3600);
@@ -198,6 +196,7 @@ impl Worker {
         self.state.desired = DesiredState::Pod(desired.clone());
         if is_first {
             self.state.add_lost_containers(desired, now);
+            self.state.restart_interrupted(desired);
             restart_all::restore(&mut self.state, desired);
             let unreported = self.state.restore_from_status(desired);
             self.mailbox.put(|inbox| inbox.changed.extend(unreported));

@@ -26,7 +26,7 @@ use crate::read::ignore_reasons;
 use crate::tenant::Tenant;
 use crate::transition::{Transition, set_annotation, with_update_policy};
 use crate::view::ServiceGroup;
-use crate::{admission, namespace, naming, platforms, read};
+use crate::{admission, namespace, naming, read, template};
 
 /// A deployment creates services in parallel, so another one may take an object's name first.
 const CREATE_ATTEMPTS: usize = 3;
@@ -140,7 +140,7 @@ pub(crate) async fn update(
     // The revision must increase even when a job is recreated, although its new object has no changes yet.
     let changes = change_count(&group.workload);
     let mut to = Applied::new(changes, now, spec, &prepared.lowered.objects);
-    platforms::keep_template(&from, &mut to);
+    template::keep(&from, &mut to);
     let mut transition = Transition {
         from: &from,
         to: &to,
@@ -354,6 +354,7 @@ impl PreparedService {
             identity.pull_secret = Some(registry::secret_name(identity));
         }
         let mut lowered = lower::lower(spec, identity, &references)?;
+        template::mark_image_checks(spec, &mut lowered.objects[0]);
         admission::apply_pod_security(objects, &mut lowered.objects[0]).await?;
         Ok(Self { lowered, actions })
     }

@@ -10,6 +10,7 @@ use orc_base::Time;
 use orc_host::network::cluster::AttachedContainer;
 use orc_host::swarm::UpdateStatus;
 use orc_kube::annotation::Key;
+
 pub use orc_kube::swarm_keys::{APPLIED, EXTRAS, PART_OF, PREVIOUS};
 
 use crate::depends_on::Dependency;
@@ -57,6 +58,8 @@ pub(crate) const LABELS: Key<BTreeMap<String, String>> = Key::json("orc.dev/labe
 pub const UPDATE: Key<UpdateStatus> = Key::json("orc.dev/update");
 /// On a pod: its slot within the workload, starting at 1.
 pub const SLOT: Key<u64> = Key::text("orc.dev/slot");
+/// On a pod: the containers for which the engine runs the health check of the image.
+pub const IMAGE_CHECKS: Key<Vec<String>> = Key::list("orc.dev/image-checks");
 /// On a pod: it is not replaced when it exits.
 pub const MAY_EXIT: &str = "orc.dev/ends";
 /// On a pod: the conditions that other services must reach before it is scheduled, such as

@@ -22,7 +22,10 @@ pub struct ServiceRoutes {
     pub is_pending: bool,
     /// The `problems` about refused ports.
     pub refusals: BTreeSet<String>,
-    pub certificate_errors: BTreeSet<String>,
+    /// The addresses of the replicas that refuse connections.
+    pub refusing: BTreeSet<std::net::IpAddr>,
+    /// The `problems` for which every request fails, however long the service runs.
+    pub outages: BTreeSet<String>,
     pub certificate_warnings: BTreeSet<String>,
 }
 
@@ -44,8 +47,14 @@ impl ServiceRoutes {
                 .copied()
                 .map(refused_port_message),
         );
-        self.certificate_errors
-            .extend(route.certificate_errors.clone());
+        self.refusing.extend(&route.refusing);
+        self.outages.extend(
+            route
+                .certificate_errors
+                .iter()
+                .chain(&route.outages)
+                .cloned(),
+        );
         self.certificate_warnings
             .extend(route.certificate_warnings.clone());
         self.is_idle |= is_idle(route);
@@ -112,7 +121,14 @@ pub async fn project_routes(
     let Some(ingress) = host.ingress().filter(|_| !services.is_empty()) else {
         return Ok(found);
     };
-    let report = ingress.routes(true).await?;
+    let mut report = ingress.routes(true).await?;
+    if report
+        .routes
+        .iter()
+        .any(|route| route.cluster && !route.outages.is_empty())
+    {
+        report = ingress.routes(false).await?;
+    }
     let stack = [(STACK.to_owned(), project.to_owned())].into();
     for service in services {
         let on_host = format!("{project}/{service}");

@@ -54,8 +54,18 @@ async fn interrupt(context: &ProjectContext<'_>) -> Result<()> {
     }
     // Without the lock, the canaries are those of another command.
     if context.turn.lock.lock().is_held() {
-        context.target.on_interrupt(context).await?;
+        end_release(context).await?;
     }
+    Ok(())
+}
+
+/// Records that it was interrupted, so that a restart of the daemon does not resume it.
+async fn end_release(context: &ProjectContext<'_>) -> Result<()> {
+    context.target.on_interrupt(context).await?;
+    RecordedState::open(context, context.observe().await?)
+        .await?
+        .save(context)
+        .await;
     Ok(())
 }
 
@@ -125,11 +135,7 @@ async fn change(context: &ProjectContext<'_>, change: Change) -> Result<Reply> {
         Change::Cancel => {
             if queue::cancel(context.world, context.turn, context.options.dry_run).await? {
                 context.lock_unchecked().await?;
-                context.target.on_interrupt(context).await?;
-                RecordedState::open(context, context.observe().await?)
-                    .await?
-                    .save(context)
-                    .await;
+                Box::pin(end_release(context)).await?;
             }
         }
         Change::ClearHistory => {

@@ -18,6 +18,8 @@ use tokio::sync::mpsc;
 pub(crate) struct Job {
     pub(crate) inputs: Inputs,
     pub(crate) paths: Paths,
+    /// See [`Request::outlives_client`](orc_compose::job::request::Request::outlives_client).
+    pub(crate) outlives_client: bool,
     needs: Mutex<Vec<Need>>,
     /// See [`Self::warn_once`]. Each has its digest.
     lasting: Mutex<Vec<(String, String)>>,
@@ -25,10 +27,15 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    pub(crate) fn new(mut inputs: Inputs, events: mpsc::Sender<Event>) -> Self {
+    pub(crate) fn new(
+        mut inputs: Inputs,
+        outlives_client: bool,
+        events: mpsc::Sender<Event>,
+    ) -> Self {
         Self {
             paths: Paths::new(std::mem::take(&mut inputs.paths)),
             inputs,
+            outlives_client,
             needs: Mutex::default(),
             lasting: Mutex::default(),
             events,
@@ -37,7 +44,7 @@ impl Job {
 
     /// For a request that only reads.
     pub(crate) fn silent() -> Self {
-        Self::new(Inputs::default(), mpsc::channel(1).0)
+        Self::new(Inputs::default(), false, mpsc::channel(1).0)
     }
 
     pub(crate) fn needs(&self) -> Vec<Need> {

@@ -26,6 +26,7 @@ mod queue;
 mod record;
 mod release;
 mod restore;
+pub mod resume;
 mod routes;
 mod scoped;
 mod service;

@@ -95,7 +95,7 @@ async fn admit(context: &ProjectContext<'_>, is_bare: bool) -> Result<()> {
         context.project.clone(),
     );
     if is_bare {
-        (project.secrets, project.configs) = Default::default();
+        (project.secrets, project.configs, project.findings) = Default::default();
         for service in project.services.values_mut() {
             (
                 service.secrets,

@@ -33,13 +33,13 @@ pub(crate) async fn report(context: &ProjectContext<'_>, waits: bool) {
     }
 }
 
-/// Fails if clients reject a certificate of the project.
-pub(crate) async fn check_certificates(context: &ProjectContext<'_>) -> Result<()> {
+/// Fails if a route of the project cannot answer, as when clients reject its certificate.
+pub(crate) async fn check(context: &ProjectContext<'_>) -> Result<()> {
     // A cluster may still report the certificate that was just replaced.
-    let is_invalid = |routes: &ServiceRoutes| !routes.certificate_errors.is_empty();
+    let is_invalid = |routes: &ServiceRoutes| !routes.outages.is_empty();
     let routes = settled_routes(context, WAIT_TIMEOUT, is_invalid).await?;
     Error::all(routes.iter().flat_map(|(service, routes)| {
-        let errors = routes.certificate_errors.iter();
+        let errors = routes.outages.iter();
         errors.map(move |error| Error::conflict(format!("route of {service}: {error}")))
     }))
 }

@@ -39,6 +39,7 @@ pub struct Service {
     watches: Mutex<BTreeMap<String, JoinSet<()>>>,
     administrators: Arc<Semaphore>,
     tenants: Arc<Semaphore>,
+    is_stopping: tokio::sync::watch::Sender<bool>,
 }
 
 impl Service {
@@ -50,7 +51,14 @@ impl Service {
             watches: Mutex::default(),
             administrators: Arc::new(Semaphore::new(MAX_JOBS)),
             tenants: Arc::new(Semaphore::new(MAX_JOBS)),
+            is_stopping: tokio::sync::watch::Sender::new(false),
         }
+    }
+
+    /// Ends all jobs where they are, so that they do not fail on a daemon that is stopping. See [`crate::resume`].
+    pub fn stop(&self) {
+        self.is_stopping.send_replace(true);
+        self.watches.lock().clear();
     }
 
     fn watch(&self, world: &World, project: &str, location: Location) {
@@ -142,6 +150,7 @@ impl Projects for Session {
         let (end, ended) = oneshot::channel();
         let world = self.world(Job::new(
             std::mem::take(&mut request.inputs),
+            request.outlives_client && tenant.is_none(),
             events.clone(),
         ));
         let span = tracing::info_span!("job", project, user = ?turn.holder.user);
@@ -152,13 +161,15 @@ impl Projects for Session {
                 let abandoned = async {
                     events.closed().await;
                     // A revoked kubeconfig loses its connection, and must lose its job too.
-                    if request.outlives_client && !own.is_scoped {
+                    if world.job.outlives_client {
                         own.is_orphaned.store(true, Ordering::Relaxed);
                         std::future::pending::<()>().await;
                     }
                 };
+                let mut is_stopping = daemon.is_stopping.subscribe();
                 let result = tokio::select! {
                     biased;
+                    _ = is_stopping.wait_for(|is_stopping| *is_stopping) => return,
                     () = superseded => return,
                     () = abandoned => return,
                     error = own.cancelled() => Err(error),

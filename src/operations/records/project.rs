@@ -311,10 +311,9 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn the_journal_has_the_entry_that_0_4_0_kept_with_the_backups() {
-        let (root, clock) = (tempfile::tempdir().unwrap(), Arc::new(SystemClock));
-        let records = ProjectRecords::new(&Arc::new(Daemon {
+    fn open(root: &std::path::Path) -> ProjectRecords {
+        let clock = Arc::new(SystemClock);
+        ProjectRecords::new(&Arc::new(Daemon {
             host: Arc::new(FakeHost::new(clock.clone())),
             membership: Arc::new(FakeCluster::new(clock.clone())),
             objects: Box::new(|| {
@@ -322,9 +321,38 @@ mod tests {
             }),
             lock_project: Box::new(|_| orc_host::stream::lease(true, ())),
             clock,
-            data_root: root.path().into(),
-            socket: root.path().join("socket"),
-        }));
+            data_root: root.into(),
+            socket: root.join("socket"),
+        }))
+    }
+
+    #[tokio::test]
+    async fn a_stored_secret_is_found_through_its_revision() {
+        let records = open(
+            concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/../../../tests/fixtures/compose-secret-1"
+            )
+            .as_ref(),
+        );
+        let record = records.read("shop", Location::Host).await.unwrap();
+        let id = &record.revisions[0].services["web"].secrets["secrets.token"];
+        let value = records
+            .secret("shop", id, Location::Host)
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(
+            value.content == orc_compose::model::paths::Encoded::new(b"hunter2\n")
+                && value.mode == 0o644
+        );
+        assert!(record.secrets.contains(id) && record.revisions[0].on_trial_since().is_some());
+    }
+
+    #[tokio::test]
+    async fn the_journal_has_the_entry_that_0_4_0_kept_with_the_backups() {
+        let root = tempfile::tempdir().unwrap();
+        let records = open(root.path());
         let (deployments, subject) = (
             records.deployments.as_ref().unwrap(),
             Scope::project_subject("shop"),

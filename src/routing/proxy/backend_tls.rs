@@ -74,3 +74,9 @@ impl Connector {
             .await
     }
 }
+
+/// Performs the handshake with which a request to an endpoint would begin.
+pub async fn check_handshake(spec: &BackendTls, stream: TcpStream, h2: bool) -> Result<()> {
+    Connector::new(spec)?.connect(stream, h2).await?;
+    Ok(())
+}

@@ -59,6 +59,7 @@ mod variables;
 mod workers;
 
 pub use crate::acme_alpn::alpn_challenge_name;
+pub use crate::backend_tls::check_handshake;
 pub use crate::control::Control;
 pub use crate::ports::Options;
 pub use crate::process::run;

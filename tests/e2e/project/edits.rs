@@ -179,6 +179,7 @@ impl System for Node<'_> {
                 "{compose} run --rm -T {service} sh -c '[ ! -d /data ] || echo {row} >>/data/rows'"
             ),
             Command::Push => return self.push(directory, file),
+            Command::RestartedUp { .. } => unreachable!("only in-process"),
             Command::UpCopy => "orc up -d".into(),
             Command::Plan => format!("{compose} plan"),
             Command::Down => format!("{compose} down --remove-orphans"),

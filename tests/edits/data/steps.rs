@@ -1,10 +1,11 @@
 //! Chooses the data steps and their kills from a seed, and checks each against the model.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{Coverage, DataSystem, Site, Step};
 use crate::Command;
 use crate::generator::Sequence;
+use crate::held::Held;
 use crate::model::{Data, Fault, Model, Snapshot};
 
 const SNAPSHOT: &[&str] = &["snapshot.copied", "snapshot.frozen", "snapshot.thawed"];
@@ -32,12 +33,14 @@ const UP: &str = "up -d --remove-orphans";
 struct Backup {
     id: String,
     snapshot: Snapshot,
+    generation: u32,
 }
 
 struct Steps<'s, S> {
     edits: Sequence<'s, S>,
     /// Oldest first.
     backups: Vec<Backup>,
+    held: Held,
     current: Step,
     coverage: Coverage,
 }
@@ -61,6 +64,7 @@ pub fn run<S: DataSystem>(system: &mut S, seed: u64, steps: &[Step]) -> Coverage
     let mut run = Steps {
         edits,
         backups: Vec::new(),
+        held: Held::default(),
         current: Step::Backup,
         coverage: Coverage::default(),
     };
@@ -115,8 +119,7 @@ impl<S: DataSystem> Steps<'_, S> {
         let count = self.adopt_new_backups();
         assert_eq!(count, 1, "wrong number of new backups");
         if let Some(keep) = keep {
-            self.backups.drain(..self.backups.len() - keep);
-            self.check_contents(0..keep - 1);
+            self.expire(keep);
         }
     }
 
@@ -181,14 +184,14 @@ impl<S: DataSystem> Steps<'_, S> {
         let command = format!("backup prune --keep last={keep}");
         self.maybe_kill(&command, &[PRUNE]);
         self.expect(true, &command);
-        self.backups.drain(..self.backups.len() - keep);
-        self.check_contents(0..keep);
+        self.expire(keep);
     }
 
     fn remove(&mut self) {
         self.ensure_two_backups();
         let backup = self.backups.remove(self.edits.below(self.backups.len()));
         let command = format!("backup rm {}", backup.id);
+        self.held.forget(&backup.id);
         match self.maybe_kill(&command, &[PRUNE]) {
             // Only the space is left to free.
             Some(_) => self.expect(true, "backup prune"),
@@ -235,6 +238,13 @@ impl<S: DataSystem> Steps<'_, S> {
         snapshot: &Snapshot,
         only: Option<Data>,
     ) {
+        // No checkout plays a part.
+        let command = &format!("{command} -p shop");
+        let elsewhere = if self.edits.number().is_multiple_of(2) {
+            "/".into()
+        } else {
+            self.edits.directory.clone()
+        };
         let failpoint = self.maybe_kill(command, failpoints);
         let is_half_restored = failpoint.is_some_and(|point| !COPYING.contains(&point));
         if is_half_restored {
@@ -244,7 +254,9 @@ impl<S: DataSystem> Steps<'_, S> {
         } else if failpoint.is_some() {
             self.check_original();
         }
+        let directory = std::mem::replace(&mut self.edits.directory, elsewhere);
         self.expect(true, command);
+        self.edits.directory = directory;
         let replaced = self.edits.model.restore(snapshot, only);
         if is_half_restored && only.is_some() {
             // The second attempt finds the containers stopped, and leaves them as they are.
@@ -338,6 +350,7 @@ impl<S: DataSystem> Steps<'_, S> {
         let failpoint = self.choose_failpoint(Site::Original, &[FAILOVER]);
         self.log(&format!("failover, killed at {failpoint:?}\n"));
         self.edits.system.fail_over(failpoint);
+        self.edits.model.generation += 1;
         let rows = self.edits.model.snapshot().rows[&Data::Database].clone();
         // This row must not reach the old node's data.
         self.check_original();
@@ -368,7 +381,7 @@ impl<S: DataSystem> Steps<'_, S> {
     /// Returns the argument that selects it, which is empty for the latest.
     fn choose_backup(&mut self, by_id: bool) -> (String, Snapshot) {
         if by_id {
-            let Backup { id, snapshot } =
+            let Backup { id, snapshot, .. } =
                 self.backups[self.edits.below(self.backups.len())].clone();
             (id, snapshot)
         } else {
@@ -428,6 +441,17 @@ impl<S: DataSystem> Steps<'_, S> {
         assert_eq!(has_succeeded, succeeds, "wrong exit status");
     }
 
+    /// An older backup may stay only as the last one of data that was since removed or created anew.
+    fn expire(&mut self, keep: usize) {
+        let (existing, all) = (self.edits.system.backups(), self.backups.clone());
+        for (index, backup) in all[..all.len() - keep].iter().enumerate() {
+            if !existing.contains(&backup.id) || backup.generation == all[index + 1].generation {
+                self.backups.retain(|other| other.id != backup.id);
+            }
+        }
+        self.check_contents(0..self.backups.len());
+    }
+
     fn ids(&self) -> BTreeSet<String> {
         self.backups
             .iter()
@@ -440,23 +464,26 @@ impl<S: DataSystem> Steps<'_, S> {
         let known = self.backups.len();
         for id in &self.edits.system.backups() - &self.ids() {
             let snapshot = self.edits.model.snapshot();
-            self.backups.push(Backup { id, snapshot });
+            self.backups.push(Backup {
+                id,
+                snapshot,
+                generation: self.edits.model.generation,
+            });
         }
         self.check_contents(known..self.backups.len());
         self.backups.len() - known
     }
 
     fn check_contents(&mut self, range: std::ops::Range<usize>) {
-        for Backup { id, snapshot } in &self.backups[range] {
-            let expected = snapshot
-                .rows
-                .iter()
-                .map(|(data, rows)| (data.name(), rows.clone()));
-            assert_eq!(
-                self.edits.system.read_backup(id),
-                BTreeMap::from_iter(expected),
-                "wrong rows in backup {id}"
-            );
+        for Backup { id, snapshot, .. } in &self.backups[range] {
+            // It also has what no service mounts any more.
+            let found = self.edits.system.read_backup(id);
+            for (data, rows) in &snapshot.rows {
+                assert!(
+                    found.contains(&(data.name(), rows.clone())),
+                    "backup {id} lacks {rows:?} of {data:?}: {found:?}"
+                );
+            }
         }
     }
 
@@ -480,6 +507,10 @@ impl<S: DataSystem> Steps<'_, S> {
             .observe_at(Site::Original, containers, row);
         assert_eq!(found, expected, "wrong services or data in the original");
         assert_eq!(self.edits.system.backups(), self.ids(), "wrong backups");
+        let lost = self
+            .held
+            .lost(&self.ids(), |id| self.edits.system.read_backup(id));
+        assert!(lost.is_empty(), "no backup has {lost:?} any more");
     }
 
     /// Also writes a row there, which the original must never see.

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryStreamExt as _;
 use orc_base::{Error, Result};
 use orc_compose::job::reply::Reply;
 use orc_compose::job::request::{self, Change, Origin, Replay};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
 use orc_compose::plan::{Down, Up};
-use orc_compose::record::Location;
+use orc_compose::record::{Location, Record};
 use orc_deploy::backup::in_place::{Export, InPlace};
 use orc_deploy::backup::series::{self, RestoreJournal};
 use orc_deploy::backup::session::{self, Session};
@@ -81,7 +83,10 @@ impl World {
                 has_checkout: false
             } | Command::UnconfirmedDown
         ) {
-            project = load_checkout(directory)?;
+            project = match load_checkout(directory) {
+                Err(_) if matches!(command, Command::Rollback { .. }) => project,
+                loaded => loaded?,
+            };
         }
         let requested = match command {
             Command::HandOver { to_cluster: true } => Some(Location::Cluster),
@@ -141,6 +146,26 @@ impl World {
                 })
                 .await
             }
+            Command::RestartedUp { steps } => {
+                let up = Up {
+                    remove_orphans: true,
+                    ..waiting
+                };
+                let restart = async {
+                    for _ in 0..steps {
+                        tokio::task::yield_now().await;
+                    }
+                    tokio::time::sleep(Duration::from_millis(u64::from(steps % 4) * 300)).await;
+                };
+                tokio::select! { biased;
+                ended = context.submit_interruptible(Change::Apply(up.clone(), request::Command::Up)) => return Error::all(ended.err().and_then(|failure| failure.error)),
+                () = restart => {} }
+                if self.restart_jobs().await? {
+                    Ok(())
+                } else {
+                    deploy(up).await
+                }
+            }
             Command::UpCopy => deploy(waiting).await,
             Command::Rollback { .. } => commands::replay(context, Replay::Rollback(None), waiting)
                 .await
@@ -173,6 +198,22 @@ impl World {
             }
             Command::Run { .. } => unreachable!("only in a lab"),
         }
+    }
+
+    /// Ends all jobs, and returns whether the daemon has then finished a release.
+    async fn restart_jobs(&self) -> Result<bool> {
+        let idle = async || loop {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            if Arc::strong_count(&self.process.jobs) == 1 {
+                break;
+            }
+        };
+        std::mem::take(&mut *self.process.jobs.lock()).cancel();
+        idle().await;
+        let record = Record::from_json(self.copies.read(Document::Record, "shop").await?)?;
+        orc_projects::resume::start(&*self.admin.projects, "shop", &record).await?;
+        idle().await;
+        Ok(record.resumes)
     }
 
     async fn prune(&self) -> Result<()> {
@@ -211,6 +252,7 @@ impl World {
 
     /// A commit is named by its only file.
     async fn push(&self, options: RunOptions, directory: &Path, file: &str) -> Result<()> {
+        let (repository, key) = self.repository();
         let mut run = Run {
             commit: Some(file.into()),
             attempts: 1,
@@ -221,6 +263,7 @@ impl World {
             repository: "git://example.com/shop.git".into(),
             env_name: orc_edits::environment(file).map(str::to_owned),
             grants: orc_edits::grants(&std::fs::read_to_string(directory.join("compose.yaml"))?)
+                .chain([format!("backup={repository}"), format!("file={key}")])
                 .collect(),
             timeout_seconds: 3600,
             ..Default::default()
@@ -267,19 +310,84 @@ impl World {
     pub(crate) async fn create_backup(&self) -> Result<String> {
         let backups = self.admin.backups().await?;
         let policy = backups.policy(&Scope::project_subject("shop")).await?;
-        match session::create(&*backups, policy.expect("a release stores the policy")).await? {
+        let policy = backup::Policy {
+            keep: backup::Keep {
+                last: 1,
+                ..Default::default()
+            },
+            keeps_exactly: true,
+            ..policy.expect("a release stores the policy")
+        };
+        match session::create(&*backups, policy).await? {
             (id, false) => Ok(id),
             (_, true) => Err(Error::internal("the backup is partial")),
         }
     }
 
-    pub(crate) async fn restore_backup(&self, id: &str) -> Result<()> {
-        let (link, (path, key)) = (&self.admin, self.repository());
-        let repository = settings::repository(
+    fn open_repository(&self) -> Result<backup::Repository> {
+        let (path, key) = self.repository();
+        settings::repository(
             path.parse()?,
             settings::read_password(key.as_ref())?,
             &BTreeMap::new(),
-        )?;
+        )
+    }
+
+    pub(crate) async fn list_backups(&self) -> Result<Vec<backup::Backup>> {
+        self.admin
+            .backups()
+            .await?
+            .list(self.open_repository()?)
+            .await
+    }
+
+    pub(crate) async fn rows_of_backup(&self, id: &str) -> Result<orc_edits::Contents> {
+        let origin = backup::Origin::Backup {
+            repository: self.open_repository()?,
+            id: id.into(),
+            needs_bytes: None,
+        };
+        let (opened, mut all) = (
+            Session::open(self.admin.backups().await?, origin, None).await?,
+            Vec::new(),
+        );
+        for (index, _) in opened
+            .manifest
+            .items
+            .iter()
+            .enumerate()
+            .filter(|(_, item)| item.source().is_some())
+        {
+            let bytes = opened
+                .read(index)
+                .await?
+                .try_collect::<Vec<_>>()
+                .await?
+                .concat();
+            for entry in tar::Archive::new(&bytes[..]).entries()? {
+                let entry = entry?;
+                if entry.path()?.ends_with("rows") {
+                    let title = opened.manifest.items[index].title();
+                    let name = title
+                        .rsplit(['/', '_', '.'])
+                        .next()
+                        .unwrap_or_default()
+                        .to_owned();
+                    all.push((
+                        name,
+                        std::io::read_to_string(entry)?
+                            .lines()
+                            .map(|line| line.parse().expect("a row"))
+                            .collect(),
+                    ));
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    pub(crate) async fn restore_backup(&self, id: &str) -> Result<()> {
+        let (link, repository) = (&self.admin, self.open_repository()?);
         let backups = link.backups().await?;
         let all = backups.list(repository.clone()).await?;
         let backup = series::find(&all, id)?;

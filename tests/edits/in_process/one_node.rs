@@ -68,6 +68,7 @@ impl World {
                 disk: disk.clone(),
                 fake: Some(cluster),
                 cluster: Default::default(),
+                jobs: Arc::default(),
             };
             let caller = Caller {
                 host: host.clone(),

@@ -116,6 +116,7 @@ impl World {
                 disk: disk.clone(),
                 fake: None,
                 cluster: OnceLock::from(Arc::downgrade(&cluster)),
+                jobs: Arc::default(),
             });
             let records = ProjectRecords::new(&daemon);
             let copies = records.host.clone();

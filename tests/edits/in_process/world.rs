@@ -1,7 +1,7 @@
 //! The system under test: a user's connection to a daemon, and what its nodes run.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -14,7 +14,7 @@ use orc_base::{Clock, Error, Result, Time};
 use orc_compose::job::request::ClientSettings;
 use orc_compose::model::Project;
 use orc_compose::model::paths::Answers;
-use orc_compose::record::{FileRevision, Location};
+use orc_compose::record::{FileRevision, Location, Record};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::labels;
 use orc_deploy::connection::Connection;
@@ -31,8 +31,9 @@ use orc_host::volume::snapshot::Source;
 use orc_host::{Containers as _, Host};
 use orc_kube::Objects;
 use orc_projects::{Platform, Work};
-use orc_records::Copies;
+use orc_records::{Copies, Document};
 use tokio::task::LocalSet;
+use tokio_util::sync::CancellationToken;
 
 use crate::disk::Disk;
 use crate::editor::{ADMINISTRATOR, EDITOR};
@@ -112,6 +113,8 @@ pub(crate) struct Process {
     pub(crate) disk: Arc<Disk>,
     pub(crate) fake: Option<FakeCluster>,
     pub(crate) cluster: OnceLock<Weak<Cluster>>,
+    /// Each job has a clone of it.
+    pub(crate) jobs: Arc<parking_lot::Mutex<CancellationToken>>,
 }
 
 impl Process {
@@ -128,10 +131,14 @@ thread_local! {
 #[async_trait]
 impl Platform for Process {
     fn spawn(&self, work: Work) -> Result<()> {
-        let (disk, fake) = (self.disk.clone(), self.fake.clone());
+        let (disk, fake, jobs) = (self.disk.clone(), self.fake.clone(), self.jobs.clone());
         // An update waits for each new container, which is when the old one may still run.
         let checked: Work = Box::new(move || {
-            let mut job = work();
+            let (job, stop) = (work(), jobs.lock().clone());
+            let mut job = Box::pin(async move {
+                let _alive = jobs;
+                stop.run_until_cancelled(job).await;
+            });
             Box::pin(std::future::poll_fn(move |context| {
                 let state = job.as_mut().poll(context);
                 let check = disk.mounts.update(&disk.host, fake.as_ref());
@@ -354,7 +361,12 @@ impl World {
 
     /// Returns the result, and the notes followed by the error.
     fn with_notes<T>(&self, work: impl Future<Output = Result<T>>) -> (Option<T>, String) {
-        match self.block_on(orc_terminal::out::collect_notes(work)) {
+        let limited = async {
+            tokio::time::timeout(Duration::from_hours(2), work)
+                .await
+                .expect("every command ends")
+        };
+        match self.block_on(orc_terminal::out::collect_notes(limited)) {
             (Ok(value), notes) => (Some(value), notes),
             (Err(error), notes) => (None, format!("{notes}{error}")),
         }
@@ -394,9 +406,41 @@ impl System for World {
                 .expect("observe the project")
         })
     }
+
+    fn good_versions(&mut self) -> Vec<(String, u32)> {
+        let record = self
+            .block_on(self.copies.read(Document::Record, "shop"))
+            .and_then(Record::from_json)
+            .expect("read the record");
+        // Each was checked when it was the newest.
+        let file = record
+            .good()
+            .next()
+            .map(|revision| revision.file().expect("a Compose file"))
+            .unwrap_or_default();
+        let services = file["services"].as_object().into_iter().flatten();
+        services
+            .filter_map(|(name, service)| {
+                Some((
+                    name.clone(),
+                    service["environment"]["V"].as_str()?.parse().ok()?,
+                ))
+            })
+            .collect()
+    }
 }
 
 impl ClusterSystem for World {
+    fn backups(&mut self) -> BTreeSet<String> {
+        let all = self.block_on(self.list_backups()).unwrap_or_default();
+        all.into_iter().map(|backup| backup.id).collect()
+    }
+
+    fn read_backup(&mut self, id: &str) -> orc_edits::Contents {
+        let (found, notes) = self.with_notes(self.rows_of_backup(id));
+        found.expect(&notes)
+    }
+
     fn repository(&self) -> (String, String) {
         let path = |name| self.root.path().join(name).display().to_string();
         std::fs::write(path("password"), "correct horse battery staple")

@@ -1,5 +1,6 @@
 //! Executes the steps of a plan that act on a cluster.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::container::State;
 use orc_host::container::stop::StopOptions;
+use orc_host::ingress::settings::ROUTE;
 use orc_host::stream::STOP_TIMEOUT;
 use orc_host::swarm::{Membership, ServiceSpec, Services, TaskState};
 use tokio::sync::{Mutex, OnceCell};
@@ -19,6 +21,7 @@ use crate::converge::swarm::RolloutStatus;
 use crate::converge::{Phase, rollout};
 use crate::plan::WaitCondition;
 use crate::plan::cluster_action::{ClusterAction, ServiceWait};
+use crate::record::judge::TRIAL_TIME;
 use crate::state::deployed::{Deployed, is_unreachable};
 use crate::state::task_containers;
 use crate::state::watcher::Watcher;
@@ -257,6 +260,7 @@ impl Cluster {
         // Kept across polls, because a rollback removes the container that explains the failure.
         let mut diagnosis: Option<Diagnosis> = None;
         let mut diagnosed: Option<Instant> = None;
+        let mut starting = BTreeMap::new();
         let mut crashes = wait.until.map(|until| CrashTimer::new(until, wait.timeout));
         loop {
             let snapshot = self.poll().await?;
@@ -281,6 +285,32 @@ impl Cluster {
                     timer.check(&task_containers::from_task(&snapshot, service, task))
             {
                 state = RolloutStatus::Failed(reason);
+            }
+            // Without a health check, such a task is ready once it listens.
+            if let (RolloutStatus::Waiting(_), Some(task)) = (&state, suspect)
+                && service.spec.labels.contains_key(ROUTE)
+                && service
+                    .spec
+                    .update
+                    .as_ref()
+                    .is_some_and(|policy| policy.start_first)
+                && task.state == TaskState::Starting
+                && starting
+                    .entry(task.id.clone())
+                    .or_insert_with(Instant::now)
+                    .elapsed()
+                    >= wait.timeout.unwrap_or(TRIAL_TIME)
+                && task_containers::inspect(
+                    host,
+                    task_containers::from_task(&snapshot, service, task),
+                )
+                .await
+                .health
+                .is_none()
+            {
+                state = RolloutStatus::Failed(
+                    "the new task does not listen on the port of its route".into(),
+                );
             }
             let timed_out = wait
                 .timeout

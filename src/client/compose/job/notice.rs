@@ -39,8 +39,8 @@ pub enum Notice {
         platform: String,
         builder: String,
     },
-    /// These services restart after a failure, unlike on a host.
-    DefaultRestarts(Vec<String>),
+    /// An update has taken these routed services down.
+    RoutesAreDown(Vec<String>),
     /// A move would take the data along.
     CanMoveVolume {
         volume: String,

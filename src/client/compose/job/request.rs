@@ -161,6 +161,8 @@ pub enum Replay {
     Redeploy,
     /// Deploys the last good revision where its data is now.
     Failover,
+    /// Finishes the release that a restart of the daemon has interrupted, if there is one.
+    Resume,
     /// Scales a service as it runs.
     Scale(String, u64),
 }
@@ -324,7 +326,9 @@ impl Change {
             Self::Apply(_, Command::Create) => "create",
             Self::Apply(_, Command::Scale) | Self::Replay(Replay::Scale(..), _) => "scale",
             Self::Apply(_, Command::Watch { .. }) | Self::Rebuild { .. } => "watch",
-            Self::Apply(..) | Self::FromDocker(_) | Self::Replay(Replay::Failover, _) => "up",
+            Self::Apply(..)
+            | Self::FromDocker(_)
+            | Self::Replay(Replay::Failover | Replay::Resume, _) => "up",
             Self::Replay(Replay::Rollback(_), _) => "rollback",
             Self::Replay(Replay::Redeploy, _) => "redeploy",
             Self::Start(_) => "start",
@@ -341,15 +345,16 @@ impl Change {
 
     /// Whether it says what the project is to be, so that it need not wait for a release that nobody is watching.
     pub fn is_decisive(&self) -> bool {
-        matches!(
-            self,
-            Self::Apply(..)
-                | Self::Replay(..)
-                | Self::Down(_)
-                | Self::DeployStack(_)
-                | Self::RemoveStack { .. }
-                | Self::Lock { .. }
-        )
+        !matches!(self, Self::Replay(Replay::Resume, _))
+            && matches!(
+                self,
+                Self::Apply(..)
+                    | Self::Replay(..)
+                    | Self::Down(_)
+                    | Self::DeployStack(_)
+                    | Self::RemoveStack { .. }
+                    | Self::Lock { .. }
+            )
     }
 
     /// Whether it can begin the trial of a revision.

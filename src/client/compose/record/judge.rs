@@ -75,7 +75,8 @@ pub struct Verdict {
 #[derive(Debug, Clone, Default)]
 pub struct RouteFaults {
     pub refusal: Option<String>,
-    pub certificate: Option<String>,
+    /// Such as a certificate that clients reject, or a port that the proxy cannot open.
+    pub outage: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -268,14 +269,14 @@ impl Revision {
             .trials()
             .map(|(name, trial)| trial.judge(name, evidence));
         services
-            .chain(self.judge_certificates(evidence))
+            .chain(self.judge_outages(evidence))
             .min()
             .unwrap_or(Standing::Proven.into())
     }
 
-    fn judge_certificates(&self, evidence: Evidence<'_>) -> Option<Verdict> {
+    fn judge_outages(&self, evidence: Evidence<'_>) -> Option<Verdict> {
         self.trials().find_map(|(name, trial)| {
-            let error = evidence.routes.get(name)?.certificate.as_ref()?;
+            let error = evidence.routes.get(name)?.outage.as_ref()?;
             // A cluster may still report the certificate that was just replaced.
             let standing = if evidence.now.since(trial.since) < SETTLE_TIME {
                 Standing::Pending
@@ -376,14 +377,14 @@ impl Record {
             )
         };
         let services = BTreeMap::from_iter(latest.trials().map(standing_of));
-        // A certificate is no part of a revision, so one that is replaced later does not count against it.
-        let certificates = latest
-            .judge_certificates(evidence)
+        // The cause may be no part of a revision, so one that begins later does not count against it.
+        let outages = latest
+            .judge_outages(evidence)
             .filter(|_| latest.is_watched || !latest.outcome.is_good());
         let all = services
             .values()
             .copied()
-            .chain(certificates.map(|verdict| verdict.standing));
+            .chain(outages.map(|verdict| verdict.standing));
         let standing = all.min().unwrap_or(Standing::Proven);
 
         let works = |(name, service): (&String, &ServiceRevision)| {

@@ -23,6 +23,7 @@ impl Record {
         observed: &Observed,
     ) -> Result<()> {
         let Evidence { running, now, .. } = evidence;
+        self.resumes = false;
         match self.revisions.last().map(|latest| latest.outcome) {
             Some(Outcome::Unfinished) => self.fail(Outcome::Interrupted, running, observed),
             // The daemon finishes a rolling update whose client has left.

@@ -45,6 +45,7 @@ impl Record {
         if let Some(attempt) = self.revisions.last_mut() {
             attempt.outcome = outcome;
         }
+        self.resumes = false;
     }
 
     /// Notes that a service was rolled back to a revision. From another checkout, it gets another fingerprint.
@@ -71,6 +72,7 @@ impl Record {
     ) -> Result<()> {
         self.revisions
             .pop_if(|latest| latest.outcome == Outcome::Unfinished);
+        self.resumes = false;
         // A plan also recreates the other users of a changed network or volume.
         let replaced = after.services.keys().filter(|name| {
             intent.services.contains_key(*name)
@@ -232,11 +234,34 @@ impl Record {
                 .iter()
                 .filter(|(name, _)| !deployed.contains(*name)),
         );
+        // On a host, nothing shows that a service exists which is scaled to zero.
+        let latest = self
+            .revisions
+            .iter()
+            .rfind(|revision| revision.outcome != Outcome::Unfinished)
+            .filter(|latest| latest.working_dir == intent.working_dir);
+        let mut dormant = latest
+            .map(|latest| latest.services.clone())
+            .unwrap_or_default();
+        dormant.retain(|name, service| {
+            service.replicas == Some(0)
+                && intent.services.contains_key(name)
+                && !deployed.contains(name)
+                && !running.services.contains_key(name)
+        });
         if others.is_empty() && combined.services.len() == intent.services.len() {
             return Ok(combined);
         }
         let (mut document, mut sources) = (Document::of(intent)?, BTreeMap::new());
         document.retain_services(|name| deployed.contains(name));
+        if let Some(latest) = latest.filter(|_| !dormant.is_empty()) {
+            let source = Document::of(latest)?;
+            dormant
+                .keys()
+                .for_each(|name| document.import(&source, name));
+            combined.author = combined.author.or(latest.author.clone());
+            combined.services.append(&mut dormant);
+        }
         for (name, service) in others {
             let Some(version) = self.version_of(name, running) else {
                 continue;

@@ -164,7 +164,12 @@ fn task_spec(
     }
     apply_namespaces(project, service, &mut container)?;
     warn_about_ignored(service, stack);
-    container.restart = restart_policy(project, service)?;
+    container.restart =
+        if stack.semantics == Semantics::Swarm && restarts_by_default(project, service) {
+            RestartPolicy::OnFailure { max_retries: None }
+        } else {
+            lower::restart(service)?
+        };
     container.restart_pace = lower::restart_timing(service);
     container.labels = container_labels(project, service)?;
     container.networks = endpoints(project, service, stack);
@@ -287,17 +292,7 @@ fn cannot_share(key: &str, target: &str) -> Error {
     ))
 }
 
-/// Returns the policy from the file. Without one, a container is restarted only on failure, which on a single
-/// host would be left to the user.
-fn restart_policy(project: &Project, service: &Service) -> Result<RestartPolicy> {
-    if restarts_by_default(project, service) {
-        Ok(RestartPolicy::OnFailure { max_retries: None })
-    } else {
-        lower::restart(service)
-    }
-}
-
-/// Whether a cluster restarts the service after a failure, although the file does not ask for that.
+/// Whether a stack restarts the service after a failure, although the file does not ask for that.
 pub fn restarts_by_default(project: &Project, service: &Service) -> bool {
     service.restart.is_none()
         && service

@@ -148,6 +148,10 @@ pub(super) async fn check_pod_security(
         .await
     {
         Err(error) if violates_pod_security(&error.to_string()) => Err(error),
-        _ => Ok(()),
+        Err(error) => {
+            out::warning(&format!("the Pod Security level was not checked: {error}"));
+            Ok(())
+        }
+        Ok(_) => Ok(()),
     }
 }

@@ -1,31 +1,31 @@
-//! Decides where each item of a restore goes, and finds what it would replace.
+//! Decides where each item of a restore goes, and what it would replace. Does no I/O.
 
+pub(super) mod survey;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use orc_base::{Error, Kind, Result, Time, os};
+use orc_base::{Error, Result, Time};
+use orc_compose::model::Project;
 use orc_compose::model::service::{Service, ServiceVolume};
-use orc_compose::record::Location;
 use orc_compose::record::data::{DataMount, DataSource};
-use orc_compose::record::paths::{self as project_paths, is_database};
-use orc_compose::state::labels;
+use orc_compose::record::paths::is_database;
 use orc_compose::state::replicas::Replicas;
 use orc_docker_api::sources::is_in_checkout;
-use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition, Scope};
-use orc_host::container::{Container, ContainerFilter, MountPoint};
+use orc_host::backup::{Item, ItemKind, ProjectDefinition};
 use orc_host::swarm::Node;
 use orc_host::swarm::claims::{CLAIM_DRIVER, StorageRequest};
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::aside::Aside;
-use orc_host::volume::project_files::PathKind;
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_swarm::lower::placement::node_matches;
-use orc_terminal::{escape, out};
 
 use crate::backup::claims::{self, Claim};
 use crate::backup::directory::ProjectDirectory;
 use crate::backup::session::{can_run_tasks, choose_node};
-use crate::context::ProjectContext;
 
 pub(super) struct Request<'a> {
     pub(super) directory: &'a Path,
@@ -49,16 +49,22 @@ pub(super) struct Placement {
     pub(super) destination: Destination,
 }
 
-pub(super) async fn is_deployed(context: &ProjectContext<'_>) -> Result<bool> {
-    Ok(match context.location {
-        Location::Host => !context.containers(&[]).await?.is_empty(),
-        Location::Cluster => !context.deployed().await?.services.is_empty(),
-    })
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) placements: Vec<Placement>,
+    pub(super) claims: Vec<Claim>,
+    notes: Vec<String>,
+    warnings: Vec<String>,
 }
 
-pub(super) struct Planner<'a> {
+struct Planner<'a> {
     request: Request<'a>,
-    context: &'a ProjectContext<'a>,
+    project: &'a Project,
+    is_deployed: bool,
+    /// The files of the backup that the directory has with another content.
+    differing_files: Vec<String>,
+    /// By item, whether its destination has data. An error for data that not even `--force` replaces.
+    occupied: BTreeMap<usize, Result<bool>>,
     definition: ProjectDefinition,
     items: &'a [Item],
     replicas: Replicas,
@@ -74,82 +80,23 @@ pub(super) struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    pub(super) async fn observe(
-        request: Request<'a>,
-        context: &'a ProjectContext<'a>,
-        definition: &ProjectDefinition,
-        manifest: &'a Manifest,
-    ) -> Result<Self> {
-        let (connection, mut definition) = (context.connection, definition.clone());
-        definition.cluster = context.location == Location::Cluster;
-        let (inventory, _) = context.survey().await?;
-        for (relative, path) in &mut definition.paths {
-            let absolute = ProjectDirectory(request.directory).path(relative);
-            (path.path, path.volume) = (
-                os::daemon_path(&absolute),
-                project_paths::volume(context.project, &absolute),
-            );
-            if is_in_checkout(request.directory)
-                && let Some(known) = inventory.path_of(context.project, &path.path)
-                && context
-                    .inspect_path("", known.parent().unwrap_or(&known))
-                    .await
-                    .is_some_and(|parent| parent.kind != PathKind::Missing)
-            {
-                path.path = known;
-            }
-        }
-        let identity = os::file_id(&request.directory.metadata()?);
-        let mut planner = Self {
-            is_local: identity.is_some()
-                && !request.needs_volumes
-                && connection
-                    .storage()
-                    .await?
-                    .directory_identity(request.directory)
-                    .await?
-                    == identity,
-            located: connection
-                .backups()
-                .await?
-                .locate(Scope::Project(definition.clone().into()))
-                .await?,
-            request,
-            items: &manifest.items,
-            replicas: serde_json::from_value(manifest.replicas.clone())?,
-            data: context.data().await?,
-            context,
-            definition,
-            local_node: String::new(),
-            nodes: Vec::new(),
-            copies: Vec::new(),
-        };
-        if planner.definition.cluster {
-            let membership = connection.membership().await?;
-            (planner.local_node, planner.nodes) = (
-                orc_compose::state::target::active_node(&*connection.membership().await?)
-                    .await?
-                    .name,
-                membership.nodes().await?,
-            );
-            planner.copies = membership.volume_copies().await?;
-        }
-        Ok(planner)
-    }
-
-    pub(super) async fn plan(&self) -> Result<(Vec<Placement>, Vec<Claim>)> {
-        let mut claims = Vec::new();
-        let (mut placements, mut existing) = (Vec::<Placement>::new(), Vec::new());
-        let (only, is_deployed) = (&self.request.only, is_deployed(self.context).await?);
-        if is_deployed && only.is_empty() {
-            existing.push(format!("project {}", self.definition.name));
-        }
-        for (index, item) in self
-            .items
+    fn selected(&self) -> Vec<(usize, &'a Item)> {
+        let only = &self.request.only;
+        self.items
             .iter()
             .enumerate()
             .filter(|(index, _)| only.is_empty() || only.contains(index))
-        {
+            .collect()
+    }
+
+    fn plan(&self) -> Result<Plan> {
+        let (mut claims, mut notes, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut placements, mut existing) = (Vec::<Placement>::new(), Vec::new());
+        let (only, is_deployed) = (&self.request.only, self.is_deployed);
+        if is_deployed && only.is_empty() {
+            existing.push(format!("project {}", self.definition.name));
+        }
+        for (index, item) in self.selected() {
             let destination = self.destination(item);
             if !only.is_empty()
                 && destination
@@ -170,25 +117,23 @@ impl<'a> Planner<'a> {
                 .iter()
                 .any(|other| other.node == node && other.destination.source == destination.source)
             {
-                out::warning(&format!(
+                warnings.push(format!(
                     "{} of node {} is left out, because that node is not available",
                     item.title(),
                     item.node
                 ));
                 continue;
             }
+            let has_data = self.occupied.get(&index).cloned().unwrap_or(Ok(false));
             // Its other users need not stop either.
-            if self.is_only_read(item)
-                && only.is_empty()
-                && self.has_data(&node, &destination).await.unwrap_or(true)
-            {
-                out::note(&escape::line(&format!(
+            if self.is_only_read(item) && only.is_empty() && has_data.clone().unwrap_or(true) {
+                notes.push(format!(
                     "Leaving {} as it is, because the project only reads it",
                     item.title()
-                )));
+                ));
                 continue;
             }
-            if self.has_data(&node, &destination).await? {
+            if has_data? {
                 // A copy on another node stays there.
                 let is_there = node.is_empty()
                     || destination.source.volume_name().is_none_or(|name| {
@@ -203,13 +148,13 @@ impl<'a> Planner<'a> {
                     .map(|time| self.kept_name(index, time));
                 existing.push(destination.source.to_string());
             }
-            if let Some(claim) = self.claim(index, &node).await? {
+            if let Some(claim) = self.claim(index, &node)? {
                 claims.push(claim);
                 continue;
             }
             self.check_directory(item, &destination.source)?;
             if !self.request.starts && is_deployed && !self.is_mounted(&destination.source) {
-                out::warning(&format!(
+                warnings.push(format!(
                     "the project does not write to {} now: make sure that the Compose file mounts it",
                     item.title()
                 ));
@@ -220,13 +165,11 @@ impl<'a> Planner<'a> {
                 destination,
             });
         }
-        let directory = ProjectDirectory(self.request.directory);
         existing.extend(
-            self.definition
-                .files
+            self.differing_files
                 .iter()
-                .filter(|(path, file)| only.is_empty() && directory.differs(path, file))
-                .map(|(path, _)| path.clone()),
+                .filter(|_| only.is_empty())
+                .cloned(),
         );
         if !existing.is_empty() && self.request.is_new_clone {
             return Err(Error::conflict(format!(
@@ -240,12 +183,17 @@ impl<'a> Planner<'a> {
                 existing.join(", ")
             )));
         }
-        Ok((placements, claims))
+        Ok(Plan {
+            placements,
+            claims,
+            notes,
+            warnings,
+        })
     }
 
     /// `None` unless the item is a volume that gets a storage class.
-    async fn claim(&self, index: usize, node: &str) -> Result<Option<Claim>> {
-        let (project, item) = (self.context.project, &self.items[index]);
+    fn claim(&self, index: usize, node: &str) -> Result<Option<Claim>> {
+        let (project, item) = (self.project, &self.items[index]);
         let name = match &item.kind {
             ItemKind::Volume { spec, .. } if self.definition.cluster => &spec.name,
             _ => return Ok(None),
@@ -270,7 +218,7 @@ impl<'a> Planner<'a> {
         let Some(options) = options else {
             return Ok(None);
         };
-        let claim = Claim {
+        Ok(Some(Claim {
             item: index,
             name: name.clone(),
             object: claims::for_project(&project.name, name, &StorageRequest::parse(options)?)?,
@@ -283,9 +231,7 @@ impl<'a> Planner<'a> {
             preferred: node.to_owned(),
             force: self.request.force,
             keep_as: self.request.kept_at.map(|time| self.kept_name(index, time)),
-        };
-        let api = self.context.connection.objects().await?;
-        claim.check(&*api).await.map(Some)
+        }))
     }
 
     /// Otherwise the next `up` in the project's real directory would return to the data that was not restored.
@@ -391,7 +337,6 @@ impl<'a> Planner<'a> {
             .as_ref()
             .is_some_and(|source| match &item.kind {
                 ItemKind::Volume { spec, .. } => self
-                    .context
                     .project
                     .volumes
                     .get(source)
@@ -416,7 +361,7 @@ impl<'a> Planner<'a> {
 
     /// Whether others own a volume, and the project only reads it.
     fn is_only_read(&self, item: &Item) -> bool {
-        let (project, ItemKind::Volume { spec, .. }) = (self.context.project, &item.kind) else {
+        let (project, ItemKind::Volume { spec, .. }) = (self.project, &item.kind) else {
             return false;
         };
         let mut mounts = project
@@ -474,8 +419,7 @@ impl<'a> Planner<'a> {
         let mut items = vec![item];
         loop {
             let services = Vec::from_iter(
-                self.context
-                    .project
+                self.project
                     .services
                     .values()
                     .filter(|service| items.iter().any(|item| self.uses(service, item))),
@@ -559,92 +503,6 @@ impl<'a> Planner<'a> {
             ),
         };
         Aside::Replaced.name(&name, time)
-    }
-
-    /// Fails for data that not even `--force` replaces.
-    async fn has_data(&self, node: &str, destination: &Destination) -> Result<bool> {
-        let (host, project) = (&self.context.host, &self.definition.name);
-        let is_foreign = |user: &&Container| {
-            // A restore of single volumes stops only the services.
-            let stays =
-                !self.request.only.is_empty() && orc_compose::state::names::is_one_off(user);
-            user.spec.sandbox.is_none()
-                && (stays || user.labels.get(labels::PROJECT) != Some(project))
-        };
-        let path = match &destination.source {
-            Source::Volume { name, .. } => {
-                let running = host
-                    .list_containers(&ContainerFilter {
-                        volumes: vec![name.clone()],
-                        ..ContainerFilter::default()
-                    })
-                    .await?;
-                let containers = running.iter().filter(is_foreign);
-                let mut copies = self.copies.iter().filter(|copy| copy.name == *name);
-                let services = copies
-                    .clone()
-                    .flat_map(|copy| &copy.services)
-                    .filter(|service| !service.starts_with(&format!("{project}_")));
-                if let Some(user) = containers.map(|user| &user.name).chain(services).next() {
-                    return Err(Error::conflict(format!(
-                        "volume {name} is in use by {user}, which is not part of the project: stop it first"
-                    )));
-                }
-                match host.inspect_volume(name).await {
-                    _ if copies.next().is_some() => return Ok(true),
-                    Ok(volume) if volume.owns_data() => volume.mountpoint.into(),
-                    Ok(_) => return Ok(true),
-                    Err(error) if error.kind() != Kind::NotFound => return Err(error),
-                    Err(_) => match destination.spec.options.get("device") {
-                        Some(device) => device.into(),
-                        None => return Ok(false),
-                    },
-                }
-            }
-            Source::Path(path) => {
-                let mounts = |mount: &MountPoint| {
-                    !mount.read_only && Path::new(&mount.source).starts_with(path)
-                };
-                let running = host.list_containers(&ContainerFilter::default()).await?;
-                if let Some(user) = running.iter().find(|user| {
-                    (node.is_empty() || node == self.local_node)
-                        && is_foreign(user)
-                        && user.mounts.iter().any(mounts)
-                }) {
-                    return Err(Error::conflict(format!(
-                        "{} is in use by {}, which is not part of the project: stop it first",
-                        path.display(),
-                        user.name
-                    )));
-                }
-                path.clone()
-            }
-            Source::Image { .. } => return Ok(false),
-        };
-        let files = self
-            .context
-            .connection
-            .membership()
-            .await?
-            .project_files(if destination.source.volume_name().is_some() {
-                ""
-            } else {
-                node
-            })
-            .await?;
-        let has_data = files
-            .inspect_path(path.clone(), false)
-            .await?
-            .kind
-            .has_content();
-        if has_data && !self.request.is_users_directory && self.request.directory.starts_with(&path)
-        {
-            return Err(Error::conflict(format!(
-                "the project would replace all of {}: choose an empty place with --project-directory",
-                path.display()
-            )));
-        }
-        Ok(has_data)
     }
 }
 

@@ -34,7 +34,7 @@ use orc_terminal::{escape, out};
 
 use crate::backup::claims::{Claim, MountedClaims};
 use crate::backup::directory::{ProjectDirectory, selecting_files};
-use crate::backup::placement::{Placement, Planner, Request};
+use crate::backup::placement::{Placement, Plan, Request, survey};
 use crate::backup::preflight::NOT_STARTABLE;
 use crate::backup::series::{Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
@@ -186,11 +186,11 @@ impl Restore {
                 .collect::<Result<_>>()?,
             kept_at,
         };
-        let (mut placements, claims) =
-            Planner::observe(request, context, definition, &session.manifest)
-                .await?
-                .plan()
-                .await?;
+        let Plan {
+            mut placements,
+            claims,
+            ..
+        } = survey::plan(request, context, definition, &session.manifest).await?;
         for placement in placements
             .iter_mut()
             .filter(|placement| placement.destination.source.volume_name().is_none())

@@ -47,6 +47,22 @@ impl Files for Checkout<'_> {
     }
 }
 
+/// The files of a revision, which were checked with its commit and are the daemon's now.
+pub(super) struct DeployedFiles;
+
+impl Files for DeployedFiles {
+    fn read(&self, path: &Path) -> Result<String> {
+        Err(Error::not_found(format!(
+            "a revision has no {}",
+            path.display()
+        )))
+    }
+
+    fn stat(&self, _: &Path) -> PathKind {
+        PathKind::Directory
+    }
+}
+
 /// The flags that give these grants, for a shell.
 pub fn allow_flags<'g>(grants: impl IntoIterator<Item = &'g String>) -> String {
     let flags = grants.into_iter().map(|grant| {
@@ -198,6 +214,7 @@ impl<'a> Checkout<'a> {
     pub(super) async fn missing_grants(
         &self,
         context: &ProjectContext<'_>,
+        files: &dyn Files,
     ) -> Result<BTreeSet<String>> {
         let observed = &context.observe().await?;
         // A revision has the paths of the checkout that deployed it, which may be another manager's.
@@ -206,7 +223,7 @@ impl<'a> Checkout<'a> {
             root: roots
                 .find(|root| root.ends_with(CHECKOUT_DIR))
                 .unwrap_or(&self.root),
-            files: &LocalFiles,
+            files,
             observed,
             data: &context.survey().await?.0,
             owners: &owners(context).await?,

@@ -5,6 +5,7 @@ use orc_base::{Error, Result};
 use orc_compose::job::reply::Deployment;
 use orc_compose::job::request::{Change, Origin};
 use orc_compose::load::UNSET_VARIABLE;
+use orc_compose::load::files::LocalFiles;
 use orc_compose::model::Project;
 use orc_compose::record::Location;
 use orc_docker_api::sources::{Action, Job, REPORT_FILE, Report, Run, Status, Step};
@@ -82,7 +83,7 @@ async fn probe(
             .filter(|name| loaded.project.service(name).is_none())
             .collect(),
         project: loaded.project.name.clone(),
-        missing_grants: checkout.missing_grants(&context).await?,
+        missing_grants: checkout.missing_grants(&context, &LocalFiles).await?,
         unset_variables: loaded.warnings,
         ..fetched
     })

@@ -8,6 +8,7 @@ use orc_base::{Error, Result};
 use orc_compose::job::reply::Reply;
 use orc_compose::job::request::{Change, Command, PushStep, Query};
 use orc_compose::load::files;
+use orc_compose::load::files::LocalFiles;
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::{BuildPolicy, Up};
@@ -228,7 +229,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             out::note(&format!("The commit {}", escape::line(&message)));
             Ok(Report::new(Status::Blocked, message))
         };
-        let missing = self.checkout.missing_grants(&context).await?;
+        let missing = self.checkout.missing_grants(&context, &LocalFiles).await?;
         if !missing.is_empty() {
             return blocked(format!(
                 "needs more access to the host: grant it with `orc source sync {name} {}`",

@@ -9,7 +9,7 @@ use orc_docker_api::sources::{Action, Deployed, Report, Request, Status};
 use orc_terminal::out;
 
 use crate::context::ProjectContext;
-use crate::source::checkout::allow_flags;
+use crate::source::checkout::{DeployedFiles, allow_flags};
 use crate::source::release::{Phase, Release, latest, log_error};
 use crate::{commands, select};
 
@@ -49,7 +49,10 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         if request.revision.is_some() {
             let missing = self
                 .checkout
-                .missing_grants(&context.with_project(&revision.definition(&project.name)?))
+                .missing_grants(
+                    &context.with_project(&revision.definition(&project.name)?),
+                    &DeployedFiles,
+                )
                 .await?;
             if !missing.is_empty() {
                 return Ok(Report::new(

@@ -114,9 +114,8 @@ impl<'a> Screen<'a> {
         let is_quiet = matches!(self.options.progress, Mode::Quiet | Mode::Json);
         match &message {
             Message::Warning(text) => out::warning(text),
-            Message::Notice(
-                Notice::CrossBuild { .. } | Notice::DefaultRestarts(_) | Notice::RestoredSecrets(_),
-            ) if is_quiet => {}
+            Message::Notice(Notice::CrossBuild { .. } | Notice::RestoredSecrets(_)) if is_quiet => {
+            }
             Message::Notice(Notice::NothingToKill) if !self.options.events.as_docker => {}
             Message::Notice(notice) => print(self.project, notice),
         }
@@ -185,8 +184,8 @@ pub(crate) fn print(project: &str, notice: &Notice) {
             platform,
             builder,
         } => format!("Image {image} is built for {platform}, because no {builder} node may run it"),
-        Notice::DefaultRestarts(services) => format!(
-            "The cluster restarts {} after a failure, unlike one host: set `restart: \"no\"` for a command that must run only once",
+        Notice::RoutesAreDown(services) => format!(
+            "The previous version of {} no longer runs: `orc compose rollback` restores it, and this would have kept it: `deploy: {{update_config: {{order: start-first}}}}`.",
             services.join(", ")
         ),
         Notice::CanMoveVolume { volume, node } => format!(

@@ -338,13 +338,8 @@ fn reason_to_stop(
         RestartPolicy::Never => StopKind::ByPolicy,
         RestartPolicy::Always | RestartPolicy::OnFailure => StopKind::Restart,
     };
-    let is_unhealthy = matches!(
-        attempt.health,
-        Health::Failing {
-            should_restart: true,
-            ..
-        }
-    );
+    // Swarm replaces an unhealthy task, and Compose leaves it.
+    let is_unhealthy = matches!(attempt.health, Health::Failing { should_restart, .. } if should_restart || !container.is_compose);
     let is_long_running = matches!(container.role, Role::Main | Role::Sidecar);
     let (kind, what) = if is_long_running && attempt.meta.image != container.image() {
         (StopKind::Restart, "definition changed".to_owned())

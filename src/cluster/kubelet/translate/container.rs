@@ -8,6 +8,7 @@ use orc_host::container::{ContainerSpec, Mount, NamespaceMode, Resources};
 use orc_host::image::{Healthcheck, Image};
 use orc_host::volume::VolumeSpec;
 use orc_kube::pod_rules::RUNTIME_HANDLER;
+use orc_swarm::extras::variables;
 
 use crate::desired::{DesiredPod, PodContainer};
 use crate::naming::AttemptMeta;
@@ -16,7 +17,6 @@ use crate::translate::expand::expand;
 use crate::translate::inputs::PodInputs;
 use crate::translate::mounts::{self, Mounts};
 use crate::translate::{claims, resources, security, volumes};
-use orc_swarm::extras::variables;
 
 /// The run-time context of a new container.
 #[derive(Debug, Clone, Copy)]
@@ -112,6 +112,12 @@ pub(crate) fn container_spec(
         },
         ..ContainerSpec::default()
     };
+    if orc_swarm::keys::IMAGE_CHECKS
+        .items(&desired.pod)
+        .any(|name| name == container.name())
+    {
+        spec.healthcheck = None;
+    }
     if container.is_compose {
         // The engine's defaults apply instead of the kubelet's.
         (spec.healthcheck, spec.last_words) = (None, None);

@@ -1,5 +1,7 @@
 //! Converts the route label of a service to annotations on its Service and Deployment.
 
+use k8s_openapi::api::core::v1::{Probe, TCPSocketAction};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::{Context as _, Error, Result};
 use orc_host::ingress::settings::{
     CANARY, IDLE_TIMEOUT, ROUTE, RouteSettings, entries, secret_names,
@@ -71,4 +73,33 @@ pub(super) fn annotate(
         Ok(())
     };
     annotate().context(|| format!("label {ROUTE}"))
+}
+
+/// The port on which a new task must listen before the old one stops, because no health check says that it is ready.
+pub(super) fn awaited_port(spec: &ServiceSpec) -> Option<u16> {
+    let starts_first = spec
+        .update
+        .as_ref()
+        .is_some_and(|policy| policy.start_first);
+    let label = spec.labels.get(ROUTE).filter(|_| {
+        starts_first && spec.is_compose() && spec.task.container.healthcheck.is_none()
+    })?;
+    let routes = RouteSettings::parse_all(&orc_kube::json::from_yaml(label).ok()?).ok()?;
+    routes
+        .iter()
+        .filter(|route| route.redirect.is_none())
+        .find_map(|route| Some(route.port.as_ref()?.0))
+}
+
+/// It ends with its first success, and never restarts a container that takes long.
+pub(super) fn listening_probe(port: u16) -> Probe {
+    Probe {
+        tcp_socket: Some(TCPSocketAction {
+            host: None,
+            port: IntOrString::Int(port.into()),
+        }),
+        period_seconds: Some(1),
+        failure_threshold: Some(i32::MAX),
+        ..Probe::default()
+    }
 }

@@ -21,6 +21,7 @@ use crate::keys::{
 };
 use crate::lower::container::{self, Remainder, non_default};
 use crate::lower::mounts::Mounts;
+use crate::lower::routes::{awaited_port, listening_probe};
 use crate::lower::warnings::Warnings;
 use crate::lower::{placement, ports};
 use crate::names::NamespacedName;
@@ -36,6 +37,9 @@ pub(super) fn template(
     let spec = &expand_templates(spec, identity)?;
     let (mut pod, mut main, sidecars) = pod(spec, identity, references, warnings)?;
     main.fields.ports = non_default(ports::container_ports(spec, warnings));
+    if let Some(port) = awaited_port(spec) {
+        main.fields.startup_probe = Some(listening_probe(port));
+    }
     pod.containers.push(main.fields.clone());
     let mut extras = main.main_extras(spec, identity)?;
     extras.networks = networks(spec, references)?;
@@ -227,6 +231,13 @@ impl PodContainer {
 
     fn extras(mut self, name: &str, task: &TaskSpec) -> Result<Extras> {
         let restart_timing = std::mem::take(&mut self.remainder.restart_pace);
+        // No probe can have the timing of a check whose command is in the image.
+        let timing = task
+            .container
+            .healthcheck
+            .clone()
+            .filter(|check| check.test.is_empty());
+        self.remainder.healthcheck = self.remainder.healthcheck.or(timing);
         Ok(Extras {
             owners: self.owners,
             templates: self.templates,

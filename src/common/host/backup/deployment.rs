@@ -31,7 +31,7 @@ pub struct Backup {
     #[serde(default)]
     pub is_partial: bool,
     /// The identity of each item that services write, by its [path](super::Item::path). One that is created anew has another.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub identities: BTreeMap<String, String>,
 }
 

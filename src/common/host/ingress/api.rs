@@ -166,6 +166,12 @@ pub struct RouteStatus {
     /// The ports on which ready replicas refuse connections.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub refused_ports: BTreeSet<u16>,
+    /// The addresses of those replicas.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub refusing: BTreeSet<std::net::IpAddr>,
+    /// The `errors` for which this node's proxy cannot answer, although the service may be ready.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<String>,
     /// Keyed by host name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates: BTreeMap<String, CertificateState>,

@@ -39,6 +39,11 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
                     }
                     local_route.traffic.add(&peer_route.traffic);
                     local_route.refused_ports.extend(&peer_route.refused_ports);
+                    // That node answers. This one's trouble is among the report's problems.
+                    if peer_route.outages.is_empty() {
+                        let outages = std::mem::take(&mut local_route.outages);
+                        local_route.errors.retain(|error| !outages.contains(error));
+                    }
                 }
             }
         }

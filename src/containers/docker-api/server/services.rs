@@ -141,10 +141,7 @@ async fn spec_from_request(
         }
     }
     let (mut spec, warnings) = service::spec_from_wire(&body)?;
-    // An image that was pulled after the service was created must not cause its tasks to be replaced.
-    let mut use_image_config = existing.is_none();
     if let Some((view, current)) = &current {
-        use_image_config = current.task.container.healthcheck.is_some();
         let (served, _) =
             service::spec_from_wire(view).context(|| "read the current spec of the service")?;
         spec = service_update::apply(current, &served, &spec)?;
@@ -152,9 +149,6 @@ async fn spec_from_request(
     // orc's client checks services itself, and only when it is called as `docker`.
     if !call.is_from_orc() {
         check_service(&spec, current.as_ref().map(|(_, spec)| spec))?;
-    }
-    if use_image_config {
-        spec.inherit_image_healthchecks(&*call.host).await;
     }
     if body.orc_spec.is_none() {
         spec.task.verbatim = verbatim::record(&body.task_template, &spec.task)?;

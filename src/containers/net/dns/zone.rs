@@ -14,6 +14,7 @@ use hickory_proto::op::Query;
 use hickory_proto::rr::{DNSClass, Name, RecordType};
 use orc_base::Id;
 use orc_base::subnet::{Subnet, Subnet6};
+use orc_host::ingress::replacement::final_name;
 use orc_host::network::cluster::POD_NETWORK;
 
 use crate::cluster::segments::Segment;
@@ -33,6 +34,8 @@ pub(crate) struct Zone {
     segments: Arc<[Segment]>,
     /// The containers that are being stopped, by address.
     stopping: HashMap<IpAddr, Id>,
+    /// The addresses of replacements, which get their name once they are ready and their predecessor is gone.
+    pending: BTreeSet<IpAddr>,
     /// The addresses that no name resolves to: see [`crate::intercept`].
     hidden: BTreeSet<IpAddr>,
 }
@@ -128,25 +131,24 @@ impl Zone {
 
     /// Leaves a container out of the names that it shares with others, until it is removed.
     pub(crate) fn mark_stopping(&mut self, sandbox: &Sandbox) {
-        for endpoint in &sandbox.endpoints {
-            self.stopping
-                .insert(endpoint.address.into(), sandbox.container.clone());
-            if let Some(ipv6) = endpoint.ipv6 {
-                self.stopping
-                    .insert(ipv6.address.into(), sandbox.container.clone());
-            }
-        }
+        self.stopping
+            .extend(addresses_of(sandbox).map(|address| (address, sandbox.container.clone())));
     }
 
-    /// The addresses whose containers are not being stopped, or all if there are none.
+    /// The addresses of settled containers, or else of replacements, or else of those that are being stopped.
     fn prefer_staying(&self, addresses: &[IpAddr]) -> Vec<IpAddr> {
-        let mut staying = addresses.to_vec();
-        staying.retain(|address| !self.stopping.contains_key(address));
-        if staying.is_empty() {
-            addresses.to_vec()
-        } else {
-            staying
-        }
+        let rank = |address: &IpAddr| {
+            (
+                self.stopping.contains_key(address),
+                self.pending.contains(address),
+            )
+        };
+        let best = addresses.iter().map(rank).min();
+        addresses
+            .iter()
+            .copied()
+            .filter(|address| Some(rank(address)) == best)
+            .collect()
     }
 
     pub(crate) fn set_cluster(
@@ -179,6 +181,9 @@ impl Zone {
         });
         self.containers
             .insert(sandbox.container.clone(), Arc::clone(&client));
+        if final_name(&sandbox.name) != &*sandbox.name {
+            self.pending.extend(addresses_of(sandbox));
+        }
         for endpoint in &sandbox.endpoints {
             let Some(&index) = index_of.get(&endpoint.network) else {
                 continue;
@@ -200,6 +205,7 @@ impl Zone {
     pub(crate) fn remove(&mut self, sandbox: &Sandbox) {
         self.containers.remove(&sandbox.container);
         self.stopping.retain(|_, id| *id != sandbox.container);
+        addresses_of(sandbox).for_each(|address| _ = self.pending.remove(&address));
         for endpoint in &sandbox.endpoints {
             let Some(&index) = self.index_of.get(&endpoint.network) else {
                 continue;
@@ -471,6 +477,13 @@ impl NetworkRecords {
     }
 }
 
+fn addresses_of(sandbox: &Sandbox) -> impl Iterator<Item = IpAddr> {
+    sandbox.endpoints.iter().flat_map(|endpoint| {
+        std::iter::once(endpoint.address.into())
+            .chain(endpoint.ipv6.map(|ipv6| ipv6.address.into()))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
@@ -637,6 +650,25 @@ mod tests {
         zone.remove(old);
         zone.add(old);
         assert!(matches!(resolve(&zone, "web."), Answer::Addresses(all) if all.len() == 2));
+    }
+
+    #[test]
+    fn a_replacement_is_left_out_while_its_predecessor_serves() {
+        let fixture = Fixture::new()
+            .with_container("old", 2, &[0], &["web"])
+            .with_container("0123456789ab_old", 3, &[0], &["web"]);
+        let query = Query::query(Name::from_ascii("web.").unwrap(), RecordType::A);
+        let resolve = |zone: &Zone| zone.resolve(Source::Address([10, 0, 0, 1].into()), &query, 0);
+        let mut zone = Zone::new(&fixture.networks, &fixture.sandboxes, None);
+        assert_eq!(resolve(&zone), addresses(&["10.0.0.2"]));
+        zone.mark_stopping(
+            fixture
+                .sandboxes
+                .values()
+                .find(|sandbox| &*sandbox.name == "old")
+                .unwrap(),
+        );
+        assert_eq!(resolve(&zone), addresses(&["10.0.0.3"]));
     }
 
     #[test]

@@ -155,8 +155,16 @@ pub(super) async fn fetch_images(
             .map(|service| &service.image_id)
             .filter(|id| state.observed.image(id).is_none()),
     );
+    if context.world.is_scoped() {
+        // An editor's list has only the images that are in use.
+        for id in missing {
+            if let Ok(image) = context.world.host.inspect_image(id).await {
+                state.observed.images.push(image);
+            }
+        }
+        return Ok(());
+    }
     if missing.is_empty()
-        || context.world.is_scoped()
         || context.options.dry_run
         || !context.target.fetch_builds(context, missing).await
     {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
-use orc_compose::job::notice::Report;
+use orc_compose::job::notice::{Notice, Report};
 use orc_compose::load::files::member_override;
 use orc_compose::plan::{Plan, Recreate, Up};
 use orc_compose::record::judge::Trial;
@@ -175,6 +175,10 @@ impl RecordedState {
             }
             self.record.begin(&intent, &deployed, &staying)?;
             self.record.mark_incomplete(plan.has_interim_specs);
+            self.record.resumes = Box::pin(crate::resume::is_possible(context, up, plan)).await;
+            if self.record.resumes {
+                self.record.location.get_or_insert(context.location());
+            }
             self.save(context).await;
             let outcome = context.execute_for_outcome(plan, verb).await;
             if let Err(failure) = outcome.result {
@@ -247,6 +251,32 @@ impl RecordedState {
             self.record
                 .fail(Outcome::Failed, &self.running, &self.observed);
             self.save(context).await;
+        }
+        if rollbacks.is_empty()
+            && plan.rolls_back_for.is_none()
+            && context.revision.is_none()
+            && !context.is_from_source()
+        {
+            let is_down = |name: &&String| {
+                let (old, new) = (
+                    before.running.services.get(*name),
+                    self.running.services.get(*name),
+                );
+                context
+                    .project
+                    .service(name)
+                    .is_some_and(|service| service.route.is_some())
+                    && old.is_some_and(|old| old.is_ready)
+                    && new.is_some_and(|new| {
+                        new.is_uniform
+                            && !new.is_ready
+                            && before.running.fingerprint(name) != Some(&new.fingerprint)
+                    })
+            };
+            let services = Vec::from_iter(deployed.iter().filter(is_down).cloned());
+            if !services.is_empty() {
+                context.notice(Notice::RoutesAreDown(services));
+            }
         }
         let undo = Undo::new(before, self, plan, deployed, rollbacks, failure.clone());
         context.turn.set_stage(Some(undo));

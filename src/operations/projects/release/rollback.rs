@@ -7,7 +7,7 @@ use orc_compose::job::notice::{Notice, Report};
 use orc_compose::job::reply::Reply;
 use orc_compose::job::request::Replay;
 use orc_compose::plan::{Goal, Pull, Recreate, Stop, Up};
-use orc_compose::record::Revision;
+use orc_compose::record::{Location, Revision};
 use orc_docker_api::sources::is_in_checkout;
 
 use crate::context::ProjectContext;
@@ -22,6 +22,15 @@ use crate::{push, routes};
 /// A revision that was replaced before its trial had ended may fail only now. A rollback then goes on to the one before.
 pub(crate) async fn replay(context: &ProjectContext<'_>, which: Replay, up: Up) -> Result<Reply> {
     context.lock().await?;
+    if matches!(which, Replay::Resume) {
+        let (record, node) = (
+            crate::record::read(context).await?,
+            context.world.local_node().await?.unwrap_or_default(),
+        );
+        if !record.resumes || context.location() == Location::Cluster && record.node != node.name {
+            return Ok(Reply::Done);
+        }
+    }
     let open = async || RecordedState::open(context, context.observe().await?).await;
     let (mut state, up) = (
         open().await?,
@@ -69,7 +78,7 @@ async fn replay_one(
     let mut revision = choose(context, &which, &state).await?;
     // A source checks its grants, and notes which commit runs.
     if is_in_checkout(&revision.working_dir)
-        && !matches!(which, Replay::Failover)
+        && !matches!(which, Replay::Failover | Replay::Resume)
         && push::source(context).await?.is_some()
     {
         return Ok(Reply::AskSource(revision.number));
@@ -92,6 +101,15 @@ async fn replay_one(
                 ..up
             },
             "failover",
+        ),
+        Replay::Resume => (
+            Up {
+                rollback: revision.rolled_back_to().is_some(),
+                unchanged: revision.unchanged_services(&state.running),
+                remove,
+                ..up
+            },
+            "resume",
         ),
         Replay::Redeploy => {
             pull_again(context, &mut state, &mut revision).await?;
@@ -159,6 +177,19 @@ async fn choose(
         Replay::Redeploy | Replay::Failover => {
             last.ok_or_else(|| Error::not_found("no good revision to deploy again"))?
         }
+        Replay::Resume => {
+            let latest = record
+                .revisions
+                .last()
+                .ok_or_else(|| Error::not_found("no revision to resume"))?;
+            // It may be a one-shot service, which must not run twice.
+            let failed = latest
+                .unchanged_services(&state.running)
+                .into_iter()
+                .filter(|name| state.running.services[name].is_failing);
+            Error::all(failed.map(|name| Error::conflict(format!("service {name} has failed"))))?;
+            latest
+        }
         Replay::Scale(service, _) => record
             .version_of(service, &state.running)
             .or(last)
@@ -219,10 +250,10 @@ async fn deploy(
         world,
         ..context.clone()
     };
-    let by = if verb == "rollback" {
-        format!("rollback to {}", revision.number)
-    } else {
-        verb.to_owned()
+    let by = match verb {
+        "rollback" => format!("rollback to {}", revision.number),
+        "resume" => revision.by.clone(),
+        _ => verb.to_owned(),
     };
     replay::fetch_images(context, &mut state, revision).await?;
     let mut replayed = replay::load(context, &state, revision, &up.unchanged).await?;
@@ -312,7 +343,7 @@ async fn deploy(
     settings::follow(context).await?;
     if up.wait
         && !context.options.dry_run
-        && let Err(error) = routes::check_certificates(context).await
+        && let Err(error) = routes::check(context).await
     {
         let error = error.within(format!("revision {} runs again", revision.number));
         return Err(Box::pin(up::fail_late(context, &up, &by, began, error)).await);

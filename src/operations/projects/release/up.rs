@@ -98,7 +98,7 @@ pub(crate) async fn start_attached(context: &ProjectContext<'_>, up: Up) -> Resu
     Ok(Reply::Done)
 }
 
-/// Reports the project's addresses. With `--wait`, a certificate that clients reject fails the release, which stays.
+/// Reports the project's addresses. With `--wait`, a route that cannot answer fails the release, which stays.
 pub(crate) async fn conclude(
     context: &ProjectContext<'_>,
     options: &Up,
@@ -109,7 +109,7 @@ pub(crate) async fn conclude(
     }
     if options.wait
         && !context.options.dry_run
-        && let Err(error) = routes::check_certificates(context).await
+        && let Err(error) = routes::check(context).await
     {
         return Err(Box::pin(fail_late(context, options, "up", began, error)).await);
     }

@@ -37,7 +37,7 @@ pub(super) async fn routes(
                 service,
                 RouteFaults {
                     refusal: routes.refusals.pop_first(),
-                    certificate: routes.certificate_errors.pop_first(),
+                    outage: routes.outages.pop_first(),
                 },
             )
         });

@@ -153,7 +153,7 @@ pub(super) async fn desired_stack(
     };
     let mut stack = lower(project, inputs)?;
     super::check::validate_services(project, &stack)?;
-    for spec in &mut stack.services {
+    for spec in stack.services.iter_mut().filter(|spec| spec.is_compose()) {
         spec.inherit_image_healthchecks(&**host).await;
     }
     let membership = context.world.membership.clone();

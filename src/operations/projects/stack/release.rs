@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use orc_base::Result;
-use orc_compose::job::notice::{Notice, Report};
+use orc_compose::job::notice::Report;
 use orc_compose::job::request::Resolve;
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Action, Goal, Plan, PullPolicy, Recreate, Up};
@@ -16,7 +16,7 @@ use orc_compose::stack::writers::is_same_but_for_order;
 use orc_compose::stack::{objects, release};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::Observed;
-use orc_host::container::Mount;
+use orc_host::container::{Mount, RestartPolicy};
 use orc_host::swarm::ServiceSpec;
 use orc_host::volume::project_files::copy_tag;
 use orc_kube::kinds::NODE;
@@ -133,31 +133,11 @@ pub(crate) async fn plan(
 ) -> Result<Plan> {
     let (project, stack, deployed) = prepare(context, up, observed, None).await?;
     let plan = release::plan(&project, &stack, &deployed, up)?;
-    note_default_restarts(context, &stack, &deployed);
+
     if !context.options.dry_run && !context.world.is_scoped() && !plan.is_empty() {
         super::prefetch::images(context, &stack.services, &deployed).await?;
     }
     Ok(plan)
-}
-
-/// Nothing in a file marks a command that must run only once, so this is said for each new service.
-fn note_default_restarts(context: &ProjectContext<'_>, stack: &Stack, deployed: &Deployed) {
-    let project = context.project;
-    let new = stack
-        .services
-        .iter()
-        .filter(|spec| deployed.service(&spec.name).is_none());
-    let mut names = Vec::from_iter(new.map(|spec| deployed.key(&spec.name)));
-    names.retain(|name| {
-        project
-            .service(name)
-            .is_some_and(|service| restarts_by_default(project, service))
-    });
-    if !names.is_empty() && !context.options.dry_run {
-        context.notice(Notice::DefaultRestarts(
-            names.into_iter().map(str::to_owned).collect(),
-        ));
-    }
 }
 
 /// Returns the selected part of the project, its stack, and the deployed state. `job` replaces its service.
@@ -198,6 +178,7 @@ pub(crate) async fn prepare(
     let mut stack =
         deployment::desired_stack(&context.with_project(&sent), &request, &deployed.services)
             .await?;
+    keep_earlier_restarts(context, &mut stack, &deployed).await;
     // The others say how a cluster differs from a host.
     let is_fault = |text: &String| project.findings.iter().any(|finding| finding.text == *text);
     stack
@@ -410,4 +391,47 @@ pub(crate) async fn finish(context: &ProjectContext<'_>, up: &Up) -> Result<()> 
         routes::wait(context, &routed, up.wait).await?;
     }
     Ok(())
+}
+
+/// Up to 0.4.0, a service without `restart` was restarted after a failure. That alone must not replace its tasks.
+async fn keep_earlier_restarts(
+    context: &ProjectContext<'_>,
+    stack: &mut Stack,
+    deployed: &Deployed,
+) {
+    let (earlier, mut record) = (RestartPolicy::OnFailure { max_retries: None }, None);
+    for spec in &mut stack.services {
+        let live = deployed.service(&spec.name).map(|live| &live.spec.task);
+        let Some(live) = live.filter(|live| live.container.image == spec.task.container.image)
+        else {
+            continue;
+        };
+        let sidecars = spec
+            .task
+            .sidecars
+            .iter_mut()
+            .zip(&live.sidecars)
+            .map(|(own, live)| (&own.name, &mut own.task.container, &live.task.container));
+        for (name, own, live) in
+            sidecars.chain([(&spec.name, &mut spec.task.container, &live.container)])
+        {
+            let service = context
+                .project
+                .service(deployed.key(name))
+                .filter(|service| restarts_by_default(context.project, service));
+            let Some(service) = service.filter(|_| live.restart == earlier) else {
+                continue;
+            };
+            if record.is_none() {
+                record = Some(crate::record::read(context).await.unwrap_or_default());
+            }
+            // Otherwise the file has just lost that policy.
+            let last = record
+                .as_ref()
+                .and_then(|record| record.good().next()?.services.get(&service.name));
+            if last.is_none_or(|last| last.hash == service.hash) {
+                own.restart = earlier;
+            }
+        }
+    }
 }

@@ -115,6 +115,7 @@ async fn wait_until_served(
             let is_certificate_error = |error: &String| {
                 let failed = CertificateState::Failed(error.clone());
                 route.certificate_errors.contains(error)
+                    || route.outages.contains(error)
                     || route.certificates.values().any(|state| *state == failed)
             };
             let error = route

@@ -222,6 +222,16 @@ impl HostIngress {
         }
         for route in &mut report.routes {
             route.traffic = traffic.routes.get(&route.name).cloned().unwrap_or_default();
+            // With `tls`, the other port only redirects.
+            let is_secure = route.urls.iter().any(|url| url.starts_with("https:"));
+            let port = format!(":{}: ", self.system.ports()[usize::from(is_secure)]);
+            let is_public = is_secure || route.urls.iter().any(|url| url.starts_with("http:"));
+            let closed = traffic
+                .port_errors
+                .iter()
+                .filter(|error| is_public && error.contains(&port));
+            route.outages.extend(closed.cloned());
+            route.errors.extend_from_slice(&route.outages);
             let rejections = state
                 .rejections
                 .iter()

@@ -1,4 +1,4 @@
-//! Detects ready replicas that refuse connections on their route's port, and unavailable authentication services.
+//! Detects ready replicas that refuse connections or TLS on their route's port, and unavailable authentication services.
 //!
 //! An endpoint is probed until it accepts once, and after that only when its upstream reports new errors. A
 //! working service therefore sees a single connection without a request.
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use orc_base::{Time, bridge_net};
+use orc_host::ingress::access::BackendTls;
 use orc_host::ingress::table::{RouteTable, Upstream};
 use orc_host::ingress::{RouteStatus, refused_port_message};
 
@@ -29,14 +30,22 @@ pub(super) struct PortCheck(BTreeMap<Endpoint, PortState>);
 enum PortState {
     /// Holds the upstream's error count at the time of the probe.
     Open(u64),
+    /// Why the TLS handshake fails.
+    NoTls(String),
     Refused {
         since: Time,
         is_logged: bool,
     },
 }
 
-/// The endpoints that are being served, each with the error count of its upstream.
-pub(super) fn endpoints(proxy: &Proxy) -> BTreeMap<Endpoint, u64> {
+pub(super) struct Served {
+    /// The error count of the upstream.
+    errors: u64,
+    tls: Option<BackendTls>,
+    h2: bool,
+}
+
+pub(super) fn endpoints(proxy: &Proxy) -> BTreeMap<Endpoint, Served> {
     let mut all = BTreeMap::new();
     for (name, upstream) in proxy.table().into_iter().flat_map(|table| &table.upstreams) {
         let errors = proxy
@@ -44,12 +53,16 @@ pub(super) fn endpoints(proxy: &Proxy) -> BTreeMap<Endpoint, u64> {
             .upstreams
             .get(name)
             .map_or(0, |traffic| traffic.errors);
-        all.extend(
-            upstream
-                .endpoints
-                .iter()
-                .map(|address| ((name.clone(), *address), errors)),
-        );
+        all.extend(upstream.endpoints.iter().map(|address| {
+            (
+                (name.clone(), *address),
+                Served {
+                    errors,
+                    tls: upstream.tls.clone(),
+                    h2: upstream.h2c,
+                },
+            )
+        }));
     }
     all
 }
@@ -72,20 +85,17 @@ pub(super) fn authorizers(table: &RouteTable) -> Authorizers {
 }
 
 impl PortCheck {
-    pub(super) async fn refresh(&mut self, mut endpoints: BTreeMap<Endpoint, u64>, now: Time) {
+    pub(super) async fn refresh(&mut self, mut endpoints: BTreeMap<Endpoint, Served>, now: Time) {
         self.0
             .retain(|endpoint, _| endpoints.contains_key(endpoint));
-        endpoints.retain(|endpoint, errors| !matches!(self.0.get(endpoint), Some(PortState::Open(seen)) if seen == errors));
-        let mut results =
-            stream::iter(endpoints)
-                .map(|(endpoint, errors)| async move {
-                    (is_refused(endpoint.1).await, endpoint, errors)
-                })
-                .buffer_unordered(MAX_CONCURRENT_PROBES);
-        while let Some((is_refused, endpoint, errors)) = results.next().await {
-            let port_state = match self.0.get(&endpoint) {
-                _ if !is_refused => PortState::Open(errors),
-                Some(&PortState::Refused { since, is_logged }) => {
+        endpoints.retain(|endpoint, served| !matches!(self.0.get(endpoint), Some(PortState::Open(seen)) if *seen == served.errors));
+        let mut results = stream::iter(endpoints)
+            .map(|(endpoint, served)| async move { (probe(endpoint.1, &served).await, endpoint) })
+            .buffer_unordered(MAX_CONCURRENT_PROBES);
+        while let Some((found, endpoint)) = results.next().await {
+            let port_state = match (found, self.0.get(&endpoint)) {
+                (Some(found), _) => found,
+                (None, Some(&PortState::Refused { since, is_logged })) => {
                     let is_due = now.since(since) >= LOG_AFTER;
                     if is_due && !is_logged {
                         tracing::warn!(service = endpoint.0, replica = %endpoint.1.ip(), "{}", refused_port_message(endpoint.1.port()));
@@ -108,14 +118,32 @@ impl PortCheck {
     /// count.
     pub(super) fn annotate(&self, route: &mut RouteStatus) {
         let mut replicas = BTreeSet::new();
-        for ((upstream, address), port_state) in &self.0 {
-            if matches!(port_state, PortState::Refused { .. }) && route.upstreams.contains(upstream)
-            {
-                route.refused_ports.insert(address.port());
-                replicas.insert(address.ip());
+        let mut failure = None;
+        for ((_, address), port_state) in self
+            .0
+            .iter()
+            .filter(|((upstream, _), _)| route.upstreams.contains(upstream))
+        {
+            match port_state {
+                PortState::Open(_) => continue,
+                PortState::NoTls(reason) => {
+                    failure = Some(format!(
+                        "the TLS handshake with port {} fails: {reason}: check `backend_tls`",
+                        address.port()
+                    ));
+                }
+                PortState::Refused { .. } => {
+                    route.refused_ports.insert(address.port());
+                    route.refusing.insert(address.ip());
+                }
             }
+            replicas.insert(address.ip());
         }
         route.ready = route.ready.saturating_sub(replicas.len());
+        route
+            .outages
+            .extend(failure.clone().filter(|_| route.ready == 0));
+        route.errors.extend(failure);
     }
 
     /// Adds an error for each authentication service that is down. Requests wait for one that is idle or starting.
@@ -144,11 +172,6 @@ impl PortCheck {
     }
 }
 
-async fn is_refused(address: SocketAddr) -> bool {
-    let result = tokio::time::timeout(CONNECT_TIMEOUT, bridge_net::connect(address)).await;
-    matches!(result, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
-}
-
 #[test]
 fn an_unavailable_authentication_service_is_an_error() {
     let [open, closed] = [80_u16, 81].map(|port| SocketAddr::from(([192, 0, 2, 1], port)));
@@ -174,4 +197,23 @@ fn an_unavailable_authentication_service_is_an_error() {
         assert_eq!(route.errors.is_empty(), error.is_empty(), "{route:?}");
         assert!(route.errors.concat().contains(error), "{route:?}");
     }
+}
+
+/// `None` if the connection is refused. An endpoint that is only slow counts as open.
+async fn probe(address: SocketAddr, served: &Served) -> Option<PortState> {
+    let attempt = async {
+        match (bridge_net::connect(address).await, &served.tls) {
+            (Err(error), _) if error.kind() == ErrorKind::ConnectionRefused => None,
+            (Ok(stream), Some(tls)) => Some(
+                match orc_proxy::check_handshake(tls, stream, served.h2).await {
+                    Ok(()) => PortState::Open(served.errors),
+                    Err(error) => PortState::NoTls(error.to_string()),
+                },
+            ),
+            _ => Some(PortState::Open(served.errors)),
+        }
+    };
+    tokio::time::timeout(CONNECT_TIMEOUT, attempt)
+        .await
+        .unwrap_or(Some(PortState::Open(served.errors)))
 }

@@ -109,7 +109,7 @@ impl DataSystem for Node<'_> {
         self.call("backups").lines().map(str::to_owned).collect()
     }
 
-    fn read_backup(&mut self, id: &str) -> BTreeMap<String, Vec<u32>> {
+    fn read_backup(&mut self, id: &str) -> orc_edits::Contents {
         self.call(&format!("read_backup {id}"))
             .lines()
             .map(parse_rows)

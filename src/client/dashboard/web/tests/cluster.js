@@ -192,6 +192,9 @@ test("tasks move when their node is drained or killed", async () => {
   await eventually(async () => assert.equal(await elsewhere(), 3));
   assert.equal(await tasks("n3", "spread").count(), 0);
   await look(page, "cluster-node-down");
+  await page.getByRole("button", { name: "Drain n1" }).click();
+  await shows(page.getByRole("dialog"), /volume shop_data .* stays on node n1/);
+  await page.keyboard.press("Escape");
   await act(page, "Drain", "n2");
   await shows(node("n2"), "Drained");
   await eventually(async () => assert.equal(await tasks("n1", "spread").count(), 3));

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
 
-import { link, look, openTab, region, sh, shows, startBrowser, startUi } from "./support.js";
+import { eventually, link, look, openTab, region, sh, shows, startBrowser, startUi } from "./support.js";
 
 const MARKUP = "<img src=x onerror=alert(1)>";
 let ui, browser, page;
@@ -49,6 +49,7 @@ test("a rollback needs no checkout, and pauses the source", async () => {
   assert.equal(inside("cat /run/secrets/key"), "first");
   await link(page, "Source").click();
   await shows(region(page, "Source"), "paused by `rollback`");
+  await page.getByRole("button", { name: "Resume source shop" }).waitFor();
 });
 
 test("a redeployment applies a moved tag", async () => {
@@ -69,7 +70,12 @@ test("a service with encrypted secrets is scaled", async () => {
 test("a backup is made and verified", async () => {
   await link(page, "Backups").click();
   const [, id] = /created backup (\w+)$/.exec(await click("Back up", "project shop", { confirms: false }));
-  assert.match(await click("Verify", "project shop"), new RegExp(`backup ${id} restores a working project`));
+  const verified = click("Verify", "project shop");
+  await eventually(async () => assert.equal((await (await ui.api("running")).json()).length, 1));
+  const other = await openTab(browser, ui.url);
+  await other.goto(page.url());
+  await other.locator('[aria-label="Verify project shop"][aria-busy=true]').waitFor();
+  assert.match(await verified, new RegExp(`backup ${id} restores a working project`));
   assert.doesNotMatch(sh("orc backup status"), /never/);
   await look(page, "backups");
 });

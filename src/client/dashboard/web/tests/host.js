@@ -145,6 +145,21 @@ test("revisions show their differences, and roll back", async () => {
   assert.equal(sh("orc exec shop-db-1 sh -c 'echo $DB_PASSWORD'"), "hunter2");
 });
 
+test("a service that is removed or scaled to zero stays part of its project", async () => {
+  await page.goto(`${ui.origin}/projects/shop`);
+  await act(page, "Remove", "cache");
+  await page.getByRole("button", { name: "Start project shop" }).click();
+  await link(page, "cache: Running").waitFor();
+  await act(page, "Scale", "cache", 0);
+  await shows(region(page, "Scaled to zero"), "cache");
+  await act(page, "Scale", "api", 2);
+  await link(page, "Revisions").click();
+  await shows(page, /^api \(replicas\)$/);
+  await link(page, "Services").click();
+  await act(page, "Scale", "cache", 1);
+  await link(page, "cache: Running").waitFor();
+});
+
 test("logs are live and searchable, and continue after a daemon restart", async () => {
   const say = (text) => sh(`orc exec shop-web-1 sh -c 'echo "${text}" >/proc/2/fd/1'`);
   await page.goto(`${ui.origin}/containers/shop-web-1`);
@@ -260,6 +275,28 @@ test("images and volumes show their size, and can be removed", async () => {
   await act(page, "Prune", "anonymous volumes");
   await act(page, "Remove", "spare");
   assert.equal(sh("orc volume ls -q"), "shop_data");
+});
+
+test("what a project's data or revisions need is not unused", async () => {
+  const file =
+    "{services: {app: {image: kept, command: sleep 1d, init: true, volumes: [data:/d]}}, volumes: {data: {}}}";
+  const release = (number) =>
+    `printf 'FROM example/busybox:1\\nENV V=${number}' | orc build -q -t kept -; echo '${file}' | orc compose -p kept -f - up -d`;
+  const [old] = sh(release(1)).split("\n");
+  sh(`${release(2)}; orc compose -p kept down`);
+  await page.reload();
+  for (const name of [old.slice(7, 19), "kept_data"]) {
+    const row = page.getByRole("row").filter({ hasText: name });
+    await shows(row, "project kept");
+    assert.equal(await row.getByRole("button").count(), 0);
+  }
+  for (const action of [
+    { on: "removeVolume", name: "kept_data" },
+    { on: "removeImage", names: [old] },
+  ]) {
+    const response = await ui.api("actions", { method: "POST", body: JSON.stringify(action) });
+    assert.match((await response.json()).message, /is in use by project kept$/);
+  }
 });
 
 test("a failed backup is shown, but not its password", async () => {

@@ -17,12 +17,14 @@ interface Policy {
   is_overdue: boolean;
   missing?: string[];
   paused?: string | null;
+  is_idle?: boolean;
   last_verified?: string | null;
   verify_error?: string | null;
 }
 
 function status(policy: Policy): string {
   if (policy.paused) return `Paused: ${policy.paused}`;
+  if (policy.is_idle) return "Idle: the project was removed";
   if (policy.error) return `Failed: ${policy.error}`;
   if (policy.is_overdue) return "Overdue";
   if (policy.missing?.length) return `Partial: ${policy.missing.join("; ")}`;
@@ -61,11 +63,7 @@ export function Backups({ project }: { project?: string }): VNode {
               ["Repository", (policy) => policy.repository, "wide"],
               ["Schedule", (policy) => policy.schedule ?? "on request", "wide"],
               ["Last backup", (policy) => (policy.last_success ? `${format.age(policy.last_success)} ago` : "never")],
-              [
-                "Verified",
-                (policy) => (policy.last_verified ? `${format.age(policy.last_verified)} ago` : "never"),
-                "wide",
-              ],
+              ["Verified", (policy) => (policy.last_verified ? `${format.age(policy.last_verified)} ago` : "never")],
               ["Status", status],
               ["Actions", actions, "actions"],
             ]}

@@ -44,11 +44,16 @@ export function Logs(props: { name?: string; project?: string; namespace?: strin
   const { name, project, namespace, showSource = false } = props;
   const [search, setSearch] = useParameter("q");
   const [since, setSince] = useParameter("since");
-  const [isRegex, setRegex] = useState(false);
-  const [view, setView] = useState<{ rows?: VNode[]; warnings: string[] }>({ warnings: [] });
+  const [regex, setRegex] = useParameter("regex");
+  const isRegex = regex !== "";
+  const [view, setView] = useState<{ key?: object; rows?: VNode[]; warnings: string[] }>({ warnings: [] });
   const [error, setError] = useState<string>();
   const [isFollowing, setFollowing] = useState(true);
   const box = useRef<HTMLDivElement>(null);
+  // The lines stand still while the user reads them.
+  const shown = useRef(view);
+  if (isFollowing || view.key !== shown.current.key) shown.current = view;
+  const { rows } = shown.current;
 
   useAbortable(
     (signal) => {
@@ -59,7 +64,7 @@ export function Logs(props: { name?: string; project?: string; namespace?: strin
         const warnings = new Set<string>();
         const render = (): void => {
           isScheduled = false;
-          if (!signal.aborted) setView({ rows: [...rows], warnings: [...warnings] });
+          if (!signal.aborted) setView({ key: signal, rows: [...rows], warnings: [...warnings] });
         };
         const query = { name, project, namespace, pattern, since, tail: TAIL, follow: 1 };
         await stream<LogEvent>("docker/orc/v1/logs", query, signal, (events) => {
@@ -67,7 +72,11 @@ export function Logs(props: { name?: string; project?: string; namespace?: strin
           for (const event of events) {
             if (event.type === "line") rows.push(row(event, count++, isRegex ? "" : search, showSource));
             else if (event.type === "warning") warnings.add(event.message);
-            else isCaughtUp = true;
+            else {
+              isCaughtUp = true;
+              if (search && count >= TAIL)
+                warnings.add(`Older matches may be left out: narrow the search or the period.`);
+            }
           }
           rows = rows.slice(-MAX_LINES);
           if (isCaughtUp && !isScheduled) setTimeout(render, RENDER_MS);
@@ -96,7 +105,7 @@ export function Logs(props: { name?: string; project?: string; namespace?: strin
           ))}
         </select>
         <label>
-          <input type="checkbox" checked={isRegex} onChange={() => setRegex(!isRegex)} /> Regex
+          <input type="checkbox" checked={isRegex} onChange={() => setRegex(isRegex ? "" : "1")} /> Regex
         </label>
         <label>
           <input type="checkbox" checked={isFollowing} onChange={() => setFollowing(!isFollowing)} /> Follow
@@ -115,11 +124,7 @@ export function Logs(props: { name?: string; project?: string; namespace?: strin
         tabIndex={0}
         onScroll={scrolled}
       >
-        {view.rows?.length ? (
-          view.rows
-        ) : (
-          <Empty>{!view.rows ? "Loading…" : search ? "No line matches." : "No output yet."}</Empty>
-        )}
+        {rows?.length ? rows : <Empty>{!rows ? "Loading…" : search ? "No line matches." : "No output yet."}</Empty>}
       </div>
     </>
   );

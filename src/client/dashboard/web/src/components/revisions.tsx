@@ -20,6 +20,8 @@ interface Revision {
   note: string;
   /** Its status, unless that is a good one. */
   problem?: string;
+  /** Such as `web (files)`. */
+  changes?: string;
   text: string;
   /** The action that returns to it, if there is one. */
   rollback?: object;
@@ -32,15 +34,17 @@ async function ofProject(name: string): Promise<Revision[]> {
     by: string;
     commit?: string;
     status: string;
+    changes: { name: string; type: string }[];
     file: object;
     images: Labels;
   };
   return (await get<Stored[]>("revisions", { project: name })).map(
-    ({ number, time, by, commit, status, file, images }) => ({
+    ({ number, time, by, commit, status, changes, file, images }) => ({
       number,
       time,
       note: commit ? `${by} · ${commit.slice(0, 12)}` : by,
       problem: ["succeeded", "recovered"].includes(status) ? undefined : status,
+      changes: changes.map(({ name, type }) => `${name} (${type})`).join(", "),
       text: format.yaml({ ...file, "x-image-ids": images }),
       rollback: { on: "project", name, verb: "rollback", revision: number },
     }),
@@ -96,12 +100,16 @@ function keysAbove(text: string, line: number): string {
 
 function Difference({ before, after }: { before: string; after: string }): VNode {
   const hunks = useMemo(() => structuredPatch("", "", before, after, "", "", { context: 3 }).hunks, [before, after]);
-  if (hunks.length === 0) return <Empty>No visible difference. A mounted file or a secret may have changed.</Empty>;
+  const heading = ({ lines, oldStart, newStart }: (typeof hunks)[number]): string => {
+    const first = lines.findIndex((line) => line[0] !== " ");
+    return lines[first]?.[0] === "+" ? keysAbove(after, newStart - 1 + first) : keysAbove(before, oldStart - 1 + first);
+  };
+  if (hunks.length === 0) return <Empty>The definitions are the same.</Empty>;
   return (
     <pre class="code diff" tabIndex={0}>
       {hunks.map((hunk) => (
         <div>
-          <i>{keysAbove(after, hunk.newStart - 1)}</i>
+          <i>{heading(hunk)}</i>
           {hunk.lines.map((line) => {
             const Line = line[0] === "+" ? "ins" : line[0] === "-" ? "del" : "span";
             return (
@@ -139,10 +147,11 @@ function List({ revisions, subject }: { revisions: Revision[]; subject: string }
               verb="Roll back"
               subject={`${subject} to revision ${revision.number}`}
               action={revision.rollback}
-              warning="Containers that differ are replaced, and newer services are removed. Volume data and your files are not rolled back. A Git source is paused."
+              warning="Containers that differ are replaced, and newer services are removed. Data is not rolled back. A Git source is paused."
             />
           )}
         </div>
+        {before && revision.changes && <p>{revision.changes}</p>}
         <details open={isCurrent}>
           <summary>{before ? `Changes since revision ${before.number}` : "Configuration"}</summary>
           {before ? (

@@ -83,10 +83,10 @@ export function Source({ name }: { name: string }): VNode {
         aside={
           <>
             <Action
-              verb="Sync"
+              verb={source.paused ? "Resume" : "Sync"}
               subject={subject}
               action={{ on: "project", name, verb: "sync" }}
-              warning="The branch's current commit is deployed, also if it was rolled back."
+              warning="The branch's current commit is deployed, also if it was rolled back, and so is each later one."
             />
             {!source.paused && (
               <Action verb="Pause" subject={subject} action={{ on: "project", name, verb: "pause" }} />

@@ -77,18 +77,51 @@ export function target({ swarmName, kind, name, project }: Service): object {
   return swarmName ? { on: "service", name: swarmName } : { on: "object", kind, namespace: project.name, name };
 }
 
+/** The jobs of the `compose` commands, which know about a project's source, its revisions and the order of its services. */
+export function projectAction(name: string, verb: string, service?: string, warning?: string): VNode {
+  return (
+    <Action
+      verb={verb}
+      subject={service ?? `project ${name}`}
+      action={{ on: "project", name, verb: verb.toLowerCase(), services: service ? [service] : [] }}
+      warning={warning}
+    />
+  );
+}
+
+export const WARNINGS = {
+  restart: "Open connections are dropped.",
+  stop: "It stays stopped until you start it again. A Git source is paused.",
+  remove: "This deletes its containers, with logs and all files outside volumes. A Git source is paused.",
+};
+
+export function ScaleService(props: { project: string; service: string; replicas: number }): VNode {
+  const { project: name, service, replicas } = props;
+  return (
+    <Action
+      verb="Scale"
+      subject={service}
+      replicas={replicas}
+      action={{ on: "project", name, verb: "scale", service }}
+    />
+  );
+}
+
 function ServiceActions({ service }: { service: Service }): VNode {
-  const { name, kind, desired, project } = service;
-  if (kind === "Compose") {
+  const { name, kind, desired, project, swarmName, instances } = service;
+  const owner = kind === "Compose" ? project.name : project.composeName;
+  if (owner && (kind === "Compose" || swarmName?.startsWith(`${owner}_`))) {
+    const key = swarmName?.slice(owner.length + 1) ?? name;
+    const isStopped = ({ status }: Instance): boolean => ["stopped", "failing"].includes(status.health);
+    const isActive = instances.some(({ status }) => status.health !== "stopped");
     return (
       <>
-        <Action
-          verb="Scale"
-          subject={name}
-          replicas={desired}
-          action={{ on: "project", name: project.name, verb: "scale", service: name }}
-        />
-        <ContainerActions subject={name} instances={service.instances} />
+        {["Compose", "Deployment"].includes(kind) && <ScaleService project={owner} service={key} replicas={desired} />}
+        {(!isActive || instances.some(isStopped)) && projectAction(owner, "Start", key)}
+        <ContainerActions subject={name} instances={instances} only={["Unpause"]} />
+        {isActive && projectAction(owner, "Restart", key, WARNINGS.restart)}
+        {isActive && projectAction(owner, "Stop", key, WARNINGS.stop)}
+        {projectAction(owner, "Remove", key, WARNINGS.remove)}
       </>
     );
   }

@@ -90,7 +90,8 @@ function NodeCard({ machine }: { machine: Machine }): VNode {
             verb="Drain"
             subject={name}
             action={action("drain")}
-            warning="Its tasks move to other nodes, and it takes no new ones."
+            consequences={() => get("stranded", { node: name })}
+            warning="Its tasks stop, and start on other nodes if their data is not on this one. It takes no new ones."
           />
         ) : (
           <Action verb="Activate" subject={name} action={action("active")} />

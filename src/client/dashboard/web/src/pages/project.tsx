@@ -4,13 +4,20 @@ import type { VNode } from "preact";
 
 import { Action } from "../components/actions";
 import { Backups } from "../components/backups";
-import { Empty, Heading, Search, Section, Tabs } from "../components/basics";
+import { Empty, Heading, Search, Section, Table, Tabs } from "../components/basics";
 import { Graph } from "../components/graph";
 import { Logs } from "../components/logs";
 import { Outdated } from "../components/outdated";
 import { Revisions } from "../components/revisions";
 import { Source } from "../components/source";
-import { ContainerActions, InstanceTable, ServiceTable } from "../components/tables";
+import {
+  ContainerActions,
+  InstanceTable,
+  projectAction,
+  ScaleService,
+  ServiceTable,
+  WARNINGS,
+} from "../components/tables";
 import { get } from "../data/api";
 import { instancesOf, path, type Project } from "../data/model";
 import { useLoad, useParameter } from "../hooks";
@@ -38,6 +45,7 @@ function Services({ project }: { project: Project }): VNode {
           <ServiceTable services={services.filter((one) => !service || one.name === service)} />
         </Section>
       )}
+      {!service && !project.isCluster && project.name && <ScaledToZero name={project.name} />}
       {!service && <ProjectRoutes project={project} />}
       <Section title={service ? `${noun} of ${service}` : noun} aside={filters}>
         <InstanceTable instances={instances} />
@@ -46,32 +54,45 @@ function Services({ project }: { project: Project }): VNode {
   );
 }
 
+type Revisions = { dormant: { name: string }[] }[];
+
 /** A project's revisions outlive its containers. */
 function StartAgain({ name }: { name: string }): VNode | null {
-  const revisions = useLoad(name, () => get<unknown[]>("revisions", { project: name }));
-  if (!revisions.data?.length) return null;
-  return <Action verb="Start" subject={`project ${name}`} action={{ on: "project", name, verb: "start" }} />;
+  const revisions = useLoad(name, () => get<Revisions>("revisions", { project: name }));
+  return revisions.data?.length ? projectAction(name, "Start") : null;
 }
 
-/** As `compose start`, `restart` and `stop`, which know about jobs, schedules and the order of services. */
-function ProjectActions({ name }: { name: string }): VNode {
-  const button = (verb: string, warning?: string): VNode => (
-    <Action
-      verb={verb}
-      subject={`project ${name}`}
-      action={{ on: "project", name, verb: verb.toLowerCase() }}
-      warning={warning}
-    />
+/** On a host, these services have no container to be listed by. */
+function ScaledToZero({ name }: { name: string }): VNode | null {
+  const services = useLoad(name, () => get<Revisions>("revisions", { project: name })).data?.at(-1)?.dormant;
+  if (!services?.length) return null;
+  return (
+    <Section title="Scaled to zero">
+      <Table
+        rows={services}
+        id={(one) => one.name}
+        empty=""
+        columns={[
+          ["Service", (one) => one.name],
+          ["Actions", (one) => <ScaleService project={name} service={one.name} replicas={0} />, "actions"],
+        ]}
+      />
+    </Section>
   );
+}
+
+function ProjectActions({ name }: { name: string }): VNode {
+  const button = (verb: string, warning?: string): VNode => projectAction(name, verb, undefined, warning);
   return (
     <>
       {button("Start")}
-      {button("Restart", "Open connections are dropped.")}
+      {button("Restart", WARNINGS.restart)}
       {button(
         "Redeploy",
         "The images of the last good release are pulled again, and all containers are replaced. Their data stays.",
       )}
-      {button("Stop", "It stays stopped until you start it again.")}
+      {button("Stop", WARNINGS.stop)}
+      {button("Remove", WARNINGS.remove)}
     </>
   );
 }
@@ -85,6 +106,7 @@ export function ProjectPage({ project, name }: { project?: Project; name: string
           {location.pathname === path("projects", name) && <StartAgain name={name} />}
         </Heading>
         <Empty>This project has no containers or workloads. They appear here as soon as they are created.</Empty>
+        {location.pathname === path("projects", name) && <ScaledToZero name={name} />}
         <Source name={name} />
       </>
     );
@@ -97,7 +119,7 @@ export function ProjectPage({ project, name }: { project?: Project; name: string
       <Heading title={title} above={above} status={status}>
         {composeName && <ProjectActions name={composeName} />}
         {!isCluster && project.name && (
-          <ContainerActions subject={`project ${name}`} instances={instancesOf(project)} only={["Unpause", "Remove"]} />
+          <ContainerActions subject={`project ${name}`} instances={instancesOf(project)} only={["Unpause"]} />
         )}
         {!project.name && (
           <Action

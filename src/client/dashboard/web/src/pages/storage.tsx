@@ -19,6 +19,12 @@ interface DiskUsage {
   BuildCache: { Size: number }[] | null;
 }
 
+/** The project that needs each volume or image, or the empty string if something else does. */
+interface Holdings {
+  volumes: Labels;
+  images: Labels;
+}
+
 /** Measuring walks all volumes, so a burst of events causes it once. */
 const SETTLE_MS = 1000;
 
@@ -26,14 +32,15 @@ function Prune({ subject, what, warning }: { subject: string; what: string; warn
   return <Action verb="Prune" subject={subject} action={{ on: "prune", what }} warning={warning} />;
 }
 
-function Tables({ usage }: { usage: DiskUsage }): VNode {
+function Tables({ usage, held }: { usage: DiskUsage; held: Holdings }): VNode {
   const images = (usage.Images ?? []).map((image) => {
     const tags = image.RepoTags?.filter((tag) => !tag.startsWith("<none>")) ?? [];
     return { ...image, names: tags.length > 0 ? tags : [image.Id.slice(7, 19)] };
   });
   const volumes = usage.Volumes ?? [];
   const sum = (sizes: number[]): string => format.bytes(sizes.reduce((total, size) => total + Math.max(0, size), 0));
-  const used = (count: number): string => (count > 0 ? format.plural(count, "container") : "unused");
+  const used = (count: number, holder?: string): string =>
+    count > 0 ? format.plural(count, "container") : holder ? `project ${holder}` : holder === "" ? "in use" : "unused";
   const total = (text: string, prune: VNode): VNode => (
     <>
       <span class="muted">{text}</span>
@@ -49,7 +56,7 @@ function Tables({ usage }: { usage: DiskUsage }): VNode {
           <Prune
             subject="unused images"
             what="images"
-            warning="This deletes every image that no container uses, tagged ones too."
+            warning="This deletes every image that no container uses and no next rollback needs, tagged ones too."
           />,
         )}
       >
@@ -59,13 +66,14 @@ function Tables({ usage }: { usage: DiskUsage }): VNode {
           empty="No images. Pull one with orc pull, or build one with orc build."
           columns={[
             ["Image", (one) => one.names.map((name) => <div>{name}</div>)],
-            ["Used by", (one) => used(one.Containers)],
+            ["Used by", (one) => used(one.Containers, held.images[one.Id])],
             ["Age", (one) => format.age(one.Created * 1000), "number wide"],
             ["Size", (one) => format.bytes(one.Size), "number"],
             [
               "Actions",
-              ({ names, Containers }) =>
-                Containers === 0 && (
+              ({ Id, names, Containers }) =>
+                Containers === 0 &&
+                !Object.hasOwn(held.images, Id) && (
                   <Action
                     verb="Remove"
                     subject={names.join(", ")}
@@ -95,13 +103,14 @@ function Tables({ usage }: { usage: DiskUsage }): VNode {
           empty="No volumes."
           columns={[
             ["Volume", (one) => one.Name],
-            ["Used by", (one) => used(one.UsageData.RefCount)],
-            ["Project", (one) => one.Labels?.[PROJECT], "wide"],
+            ["Used by", (one) => used(one.UsageData.RefCount, held.volumes[one.Name])],
+            ["Project", (one) => held.volumes[one.Name] || one.Labels?.[PROJECT], "wide"],
             ["Size", ({ UsageData: { Size } }) => (Size < 0 ? "–" : format.bytes(Size)), "number"],
             [
               "Actions",
               ({ Name: name, UsageData }) =>
-                UsageData.RefCount === 0 && (
+                UsageData.RefCount === 0 &&
+                !Object.hasOwn(held.volumes, name) && (
                   <Action
                     verb="Remove"
                     subject={name}
@@ -129,7 +138,11 @@ export function Storage(): VNode {
   const [version, setVersion] = useState(0);
   const loaded = useLoad(
     "df",
-    () => get<DiskUsage>("docker/system/df", { fields: ["LayersSize", "Images", "Volumes", "BuildCache.Size"] }),
+    () =>
+      Promise.all([
+        get<DiskUsage>("docker/system/df", { fields: ["LayersSize", "Images", "Volumes", "BuildCache.Size"] }),
+        get<Holdings>("holdings"),
+      ]),
     { version },
   );
   useAbortable((signal) => {
@@ -155,7 +168,7 @@ export function Storage(): VNode {
       <Heading title="Images and volumes">
         {isManager() && <span class="muted">On node {store.membership?.name}</span>}
       </Heading>
-      <Await loaded={loaded}>{(usage) => <Tables usage={usage} />}</Await>
+      <Await loaded={loaded}>{([usage, held]) => <Tables usage={usage} held={held} />}</Await>
       <Backups />
     </>
   );
