@@ -219,6 +219,8 @@ transcripts! {
     jobs: host, cluster;
     routed_updates: host, cluster;
     cluster_defaults: host;
+    undone_restores: host;
+    migrations: host;
     obstacles: cluster;
     mounts: host, cluster;
     changes: host, cluster;

@@ -462,8 +462,8 @@ impl ProjectFlags {
     }
 
     /// The project of files that may be broken, with only its name, and whether that is certain.
-    async fn outline(&self, session: &Session) -> Result<Option<(Project, bool)>> {
-        let Ok((mut project, mut is_certain)) = load::outline(&self.base_load_options(&[])?) else {
+    async fn outline(session: &Session, options: &LoadOptions) -> Result<Option<(Project, bool)>> {
+        let Ok((mut project, mut is_certain)) = load::outline(options) else {
             return Ok(None);
         };
         let files = std::mem::take(&mut project.files);
@@ -483,9 +483,17 @@ impl ProjectFlags {
 
     /// Tells the daemon that `up` has failed on its files, so that `up || rollback` does not undo a good release.
     pub(crate) async fn record_rejection(&self, session: &Session) -> Result<()> {
+        let mut options = self.base_load_options(&[])?;
+        // A rollback after it cannot have these flags either.
+        if load::outline(&options).is_err() {
+            (options.env_files, options.env_name) = Default::default();
+            options
+                .files
+                .retain(|file| options.working_dir.join(file).exists());
+        }
         if !self.dry_run
             && !self.as_docker()
-            && let Some((project, true)) = self.outline(session).await?
+            && let Some((project, true)) = Self::outline(session, &options).await?
         {
             let options = RunOptions {
                 progress: Mode::Quiet,
@@ -505,7 +513,7 @@ impl ProjectFlags {
             Err(error) => error,
             loaded => return loaded,
         };
-        let project = match self.outline(session).await? {
+        let project = match Self::outline(session, &self.base_load_options(&[])?).await? {
             Some((project, true)) => project,
             Some(_) => return Err(error.within("cannot tell the project's name without `-p`")),
             None => return Err(error),

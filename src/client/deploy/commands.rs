@@ -212,7 +212,7 @@ pub async fn finish_replay(
         _ => return Err(unexpected_reply()),
     };
     let (action, scale) = match which {
-        Replay::Rollback(_) => (Action::Rollback, None),
+        Replay::Rollback(_) | Replay::Undo(_) => (Action::Rollback, None),
         Replay::Redeploy | Replay::Failover | Replay::Resume => (Action::Redeploy, None),
         Replay::Scale(service, replicas) => (Action::Scale, Some((service, replicas))),
     };

@@ -28,6 +28,11 @@ pub(crate) async fn run(context: &ProjectContext<'_>, step: RestoreStep) -> Resu
         RestoreStep::PauseSource => push::pause(context, "backup restore").await,
         RestoreStep::Clear { paths } => {
             if deployed.target.has_workloads(deployed).await? {
+                if let Err(error) = Box::pin(secrets::adopt_live(deployed)).await {
+                    context.warn(&format!(
+                        "secrets that have changed since `up` are not kept: {error}"
+                    ));
+                }
                 let plan = deployed
                     .plan(&Goal::Down(Down {
                         remove_orphans: true,

@@ -77,7 +77,18 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) async fn run(mut self, session: &Session, selection: &Selection) -> Outcome {
-        if self.undo {
+        let resumes_undo = async {
+            let named = selection.project.as_ref()?;
+            let context = selection
+                .project_flags
+                .open_target(session, named)
+                .await
+                .ok()?;
+            orc_deploy::backup::undo::is_unfinished(&context).await.ok()
+        };
+        if self.undo
+            || self.force && self.id.is_none() && Box::pin(resumes_undo).await == Some(true)
+        {
             return or_interrupted(undo(session, selection)).await;
         }
         let repository = selection.repository()?;

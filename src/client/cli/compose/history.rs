@@ -77,7 +77,18 @@ impl History {
             return Ok(OK);
         }
         let format = self.format.parse()?;
-        let previous = std::iter::once(None).chain(history.revisions.iter().map(Some));
+        // What an attempt did not achieve is a change of the revision that did.
+        let previous = history
+            .revisions
+            .iter()
+            .enumerate()
+            .map(|(index, revision)| {
+                history.revisions[..index].iter().rfind(|earlier| {
+                    earlier.outcome.is_good()
+                        || !revision.outcome.is_good()
+                        || !revision.changes(Some(earlier)).is_empty()
+                })
+            });
         let mut rows: Vec<Row> = history
             .revisions
             .iter()

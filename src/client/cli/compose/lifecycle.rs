@@ -2,7 +2,7 @@
 
 use clap::Args;
 use orc_commands::exit::{OK, Outcome};
-use orc_compose::job::request::{Change, Command};
+use orc_compose::job::request::{Change, Command, Replay};
 use orc_compose::plan::{self};
 use orc_notation::flags::time;
 
@@ -176,10 +176,43 @@ pub(crate) struct Scale {
 }
 
 impl Scale {
-    /// Equivalent to `up --scale` for these services.
+    /// Scales services as they were deployed. For others, and as in Docker, it is `up --scale`.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
         let scale = parse_scales(&self.services)?;
         let names: Vec<String> = scale.keys().cloned().collect();
+        if !flags.as_docker()
+            && let Ok(project) = flags.load_or_record(session).await
+        {
+            let context = flags.open_for_change(session, &project).await?;
+            let (record, containers) = (
+                context.record().await.unwrap_or_default(),
+                context.containers(&[]).await?,
+            );
+            let is_deployed = |name: &String| {
+                record
+                    .good()
+                    .next()
+                    .and_then(|good| good.services.get(name))
+                    .is_some_and(|service| {
+                        service.replicas == Some(0)
+                            || containers.iter().any(|one| {
+                                orc_compose::state::names::service(one) == name
+                                    && one.state.is_active()
+                            })
+                    })
+            };
+            if names.iter().all(is_deployed) {
+                for (service, replicas) in scale {
+                    orc_deploy::commands::replay(
+                        &context,
+                        Replay::Scale(service, replicas),
+                        plan::Up::default(),
+                    )
+                    .await?;
+                }
+                return Ok(OK);
+            }
+        }
         let project = flags.load_with_consent(session, &names, false).await?;
         let options = plan::Up {
             services: names,

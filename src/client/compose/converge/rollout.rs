@@ -48,7 +48,17 @@ pub(crate) fn evaluate<'d>(
         .iter()
         .copied()
         .find(|task| task.state == TaskState::Starting);
-    let suspect = failed.or(erroring).or(started);
+    // In its slot, a task that has ended gives way to the one that it was to replace.
+    let ended = || {
+        deployed
+            .tasks
+            .iter()
+            .find(|task| {
+                task.service == service.id && task.is_current && task.state == TaskState::Failed
+            })
+            .filter(|_| !outdated.is_empty())
+    };
+    let suspect = failed.or(erroring).or(started).or_else(ended);
     let desired = match service.spec.mode {
         ServiceMode::Replicated(count) => count,
         ServiceMode::ReplicatedJob { completions, .. } => completions,

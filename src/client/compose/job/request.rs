@@ -157,6 +157,8 @@ pub enum Command {
 pub enum Replay {
     /// By default to the last good revision before the current one.
     Rollback(Option<u64>),
+    /// Returns to the revision that ran before a restore, with the current secrets and files.
+    Undo(u64),
     /// Pulls the images of the last good revision, and replaces its containers.
     Redeploy,
     /// Deploys the last good revision where its data is now.
@@ -329,7 +331,7 @@ impl Change {
             Self::Apply(..)
             | Self::FromDocker(_)
             | Self::Replay(Replay::Failover | Replay::Resume, _) => "up",
-            Self::Replay(Replay::Rollback(_), _) => "rollback",
+            Self::Replay(Replay::Rollback(_) | Replay::Undo(_), _) => "rollback",
             Self::Replay(Replay::Redeploy, _) => "redeploy",
             Self::Start(_) => "start",
             Self::Restart(_) => "restart",

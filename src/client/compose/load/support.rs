@@ -668,7 +668,7 @@ fn check_driver_opts(report: &mut Report, node: &Node, field_path: &FieldPath<'_
     let field_path = field_path.key("driver_opts");
     let options = node.get("driver_opts").and_then(Node::map);
     for (option, entry) in options.into_iter().flat_map(Map::iter) {
-        if !known.contains(&option.as_str()) {
+        if !known.contains(&option.as_str()) && option != orc_host::network::OUTBOUND_OPTION {
             report.warn(
                 &entry.node,
                 &field_path.key(option),

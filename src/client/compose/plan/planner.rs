@@ -3,6 +3,7 @@
 //! `up.rs` applies the decisions to each container and `update.rs` orders the replacements. This module turns
 //! that into steps with causes and dependencies.
 
+use orc_host::ingress::RouteChanges;
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Result;
@@ -64,6 +65,9 @@ pub(super) struct Planner<'a> {
 
     /// The step that prepares each model, by key.
     pub(super) models: BTreeMap<String, usize>,
+    /// The routes that change only when their service does, and by service the step that changes them.
+    pub(super) late_routes: RouteChanges,
+    pub(super) route_steps: BTreeMap<String, usize>,
 }
 
 impl<'a> Planner<'a> {
@@ -105,6 +109,8 @@ impl<'a> Planner<'a> {
             removals: BTreeMap::new(),
             pre_start: PreStartSteps::default(),
             models: BTreeMap::new(),
+            late_routes: RouteChanges::new(),
+            route_steps: BTreeMap::new(),
         };
         planner.find_first_containers();
         Ok(planner)
@@ -195,6 +201,9 @@ impl<'a> Planner<'a> {
                 Some(resources::ADDRESS_TAKEN)
             }
             Verdict::Outdated(cause) => Some(cause),
+            _ if self.observed.stale_mounts.contains(&container.name) => {
+                Some("a mounted file was replaced")
+            }
             Verdict::UpToDate | Verdict::Recorded => {
                 let lost = compare::shared_container_changed(service, self.observed, container);
                 (lost || self.shares_with_recreated(service)).then_some(
@@ -434,7 +443,7 @@ impl<'a> Planner<'a> {
 
     /// Returns the steps after which all dependencies of a service meet their conditions.
     pub(super) fn dependency_steps(&mut self, service: &'a Service) -> Vec<usize> {
-        let mut after = Vec::new();
+        let mut after = Vec::from_iter(self.route_steps.get(&service.name).copied());
         for (other, dependency) in &service.depends_on {
             let Some(containers) = self.containers.get(other).cloned() else {
                 continue;

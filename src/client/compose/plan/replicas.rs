@@ -4,10 +4,12 @@
 //! containers with the same replica number is kept, which are removed on scale-down, and how new replicas are
 //! numbered.
 
+use crate::plan::WaitCondition;
 use orc_host::container::Container;
 use orc_host::ingress::replacement::final_name;
+use std::collections::BTreeSet;
 
-use crate::plan::compare::{is_up, needs_start};
+use crate::plan::compare::{is_up, meets_condition, needs_start};
 use crate::state::observe::number;
 
 /// The cause for removing one of two containers with the same replica number.
@@ -77,15 +79,25 @@ pub(super) fn plan_replicas<'a>(
     ReplicaPlan { replicas, surplus }
 }
 
-/// An interrupted update can leave two containers with the same number. Prefers the up-to-date one, then the
-/// running one, then the original.
+/// An interrupted update can leave two containers with the same number. Prefers one that serves to a replacement that
+/// does not yet, then the up-to-date one, then the running one, then the original.
 fn remove_duplicates<'a>(
     mut existing: Vec<Existing<'a>>,
     surplus: &mut Vec<(&'a Container, &'static str)>,
 ) -> Vec<Existing<'a>> {
+    let serves = |container: &Container| {
+        is_up(container) && meets_condition(container, WaitCondition::Ready)
+    };
+    let served = BTreeSet::from_iter(
+        existing
+            .iter()
+            .filter(|(container, _)| serves(container))
+            .map(|(container, _)| number(container)),
+    );
     existing.sort_by_key(|(container, cause)| {
         (
             number(container),
+            served.contains(&number(container)) && !serves(container),
             cause.is_some(),
             !is_up(container),
             final_name(&container.name) != container.name,

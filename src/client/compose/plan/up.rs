@@ -40,6 +40,10 @@ impl<'a> Planner<'a> {
             self.options.remove.contains(name)
         }));
         self.plan_images()?;
+        // Several changes are one step, because a host name may move between their services.
+        if changes.len() == 1 && changes.keys().all(|name| self.serves_while_it_waits(name)) {
+            self.late_routes = std::mem::take(&mut changes);
+        }
         let routes_step = routes::add(&mut self.plan, self.project, changes, "routes changed");
         self.ensure_resources()?;
         self.plan_services()?;
@@ -51,6 +55,25 @@ impl<'a> Planner<'a> {
             .into_iter()
             .for_each(|step| routes::make_barrier(&mut self.plan, step));
         Ok(self.plan)
+    }
+
+    /// Whether the running version of a routed service stays until its dependencies are ready.
+    fn serves_while_it_waits(&self, name: &str) -> bool {
+        self.project.service(name).is_some_and(|service| {
+            let is_replaced =
+                |old: &&Container| is_up(old) && self.recreate_cause(service, old).is_some();
+            self.options.start
+                && self.observed.routes.contains_key(name)
+                && service
+                    .depends_on
+                    .keys()
+                    .any(|other| self.replicas.contains_key(other))
+                && self
+                    .observed
+                    .service_containers(name)
+                    .iter()
+                    .any(is_replaced)
+        })
     }
 
     /// Plans the images of the services that need a new container, before anything is created.
@@ -89,6 +112,20 @@ impl<'a> Planner<'a> {
         self.warn_about_unknown_variables(service);
         if self.stays_idle(service) {
             return Ok(());
+        }
+        if self.late_routes.contains_key(&service.name) {
+            let (after, changes) = (
+                self.dependency_steps(service),
+                std::mem::take(&mut self.late_routes),
+            );
+            let action = Action::SetRoutes {
+                project: self.project.name.clone(),
+                changes,
+            };
+            self.route_steps.insert(
+                service.name.clone(),
+                self.plan.add(None, action, "routes changed", after),
+            );
         }
         let mut actions = self.replica_actions(service);
         let creates_containers = actions.iter().any(|action| {

@@ -3,6 +3,7 @@
 use orc_base::Result;
 use orc_host::ingress::settings::RouteSettings;
 use serde_json::Value;
+use std::path::Path;
 
 use crate::record::document::Document;
 use crate::record::{Record, Revision, Running};
@@ -23,21 +24,38 @@ fn routes(value: &Value) -> &[Value] {
         .map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
+fn path(route: &Value) -> &Path {
+    Path::new(route["path"].as_str().unwrap_or("/"))
+}
+
+/// `host` may be a list.
+fn shares_host(a: &Value, b: &Value) -> bool {
+    a["internal"] == b["internal"]
+        && routes(&a["host"])
+            .iter()
+            .any(|host| routes(&b["host"]).contains(host))
+}
+
 /// Gives the routes of a service in the Compose file `earlier` the rules that they have in `current`. A rule that only
 /// `earlier` has stays. Returns whether that has changed anything.
 fn keep(earlier: &mut Value, current: &Value, service: &str) -> bool {
     let (written, mut kept) = (&earlier["services"][service][ROUTE], Vec::new());
+    let in_force = routes(&current["services"][service][ROUTE]);
     let has = |file: &Value, name: &str| file["services"][name].is_object();
+    let is_valid = |route: &Value| {
+        RouteSettings::parse_all(route).is_ok_and(|all| {
+            all.iter()
+                .flat_map(RouteSettings::services)
+                .all(|name| has(earlier, name))
+        })
+    };
     for old in routes(written) {
         let mut route = old.clone();
-        let is_same = |new: &&Value| {
-            ["host", "path", "internal"]
-                .iter()
-                .all(|key| new[key] == old[key])
-        };
-        let new = routes(&current["services"][service][ROUTE])
+        // The one that serves these requests now.
+        let new = in_force
             .iter()
-            .find(is_same);
+            .filter(|new| shares_host(new, old) && path(old).starts_with(path(new)))
+            .max_by_key(|new| path(new));
         for (key, rule) in RULES
             .iter()
             .filter_map(|key| Some((key, new?.get(key)?)))
@@ -65,20 +83,37 @@ fn keep(earlier: &mut Value, current: &Value, service: &str) -> bool {
                     .cloned()
                     .collect();
             }
-            if RouteSettings::parse_all(&candidate).is_ok_and(|all| {
-                all.iter()
-                    .flat_map(RouteSettings::services)
-                    .all(|name| has(earlier, name))
-            }) {
+            if is_valid(&candidate) {
                 route = candidate;
             }
         }
         kept.push(route);
     }
+    // A protected path that the earlier file serves through a wider route.
+    for new in in_force
+        .iter()
+        .filter(|new| RULES.iter().any(|key| new.get(key).is_some()))
+    {
+        let wider = routes(written)
+            .iter()
+            .filter(|old| shares_host(new, old) && path(new).starts_with(path(old)))
+            .max_by_key(|old| path(old));
+        if let Some(old) = wider.filter(|old| path(old) != path(new)) {
+            let mut route = old.clone();
+            for key in RULES
+                .iter()
+                .chain(&["path"])
+                .filter(|key| new.get(key).is_some())
+            {
+                route[key] = new[key].clone();
+            }
+            kept.extend(Some(route).filter(is_valid));
+        }
+    }
     if kept == routes(written) {
         return false;
     }
-    let kept = if written.is_array() {
+    let kept = if written.is_array() || kept.len() > 1 {
         kept.into()
     } else {
         kept.remove(0)
@@ -156,7 +191,30 @@ mod tests {
             json!({ "basic_auth": { "secret": "users" } }),
             json!({ "allow_from": ["10.0.0.0/8"] }),
         );
+        let with = |mut route: Value, key: &str, value: Value| {
+            route[key] = value;
+            route
+        };
+        let (admin, open) = (
+            with(public(range.clone()), "path", json!("/admin")),
+            public(json!({})),
+        );
         for (earlier, current, expected) in [
+            (open.clone(), json!([open, admin]), json!([open, admin])),
+            (
+                with(open.clone(), "path", json!("/admin")),
+                public(range.clone()),
+                admin.clone(),
+            ),
+            (
+                open.clone(),
+                with(
+                    public(range.clone()),
+                    "host",
+                    json!(["www.a.example", "a.example"]),
+                ),
+                public(range.clone()),
+            ),
             (
                 public(json!({})),
                 public(password.clone()),

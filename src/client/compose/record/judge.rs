@@ -209,7 +209,12 @@ impl Trial {
                 return match (exit.code, self.role) {
                     (0, Role::Server) => fails(Standing::Failed, "does not keep running"),
                     (0, _) => Standing::Proven.into(),
-                    (code, _) if NORMAL_EXITS.contains(&code) && !exit.oom_killed => {
+                    // A job that `timeout` has ended has such a status too.
+                    (code, role)
+                        if NORMAL_EXITS.contains(&code)
+                            && !exit.oom_killed
+                            && (role != Role::Job || exit.error.is_some()) =>
+                    {
                         Standing::Stopped.into()
                     }
                     (_, Role::Job) => fails(ended, "did not complete"),
@@ -322,6 +327,13 @@ impl Record {
             let good = self
                 .version_of(name, before)
                 .filter(|version| !is_changed && version.outcome.is_good());
+            // A fingerprint does not cover the files that a host mounts.
+            let good = good.filter(|version| {
+                !deployed.contains(name)
+                    || service
+                        .changes(&version.services[name])
+                        .all(|reason| reason == "replicas")
+            });
             service.trial = match good {
                 _ if !is_changed && !deployed.contains(name)
                     || !service.is_wanted()

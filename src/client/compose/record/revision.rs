@@ -199,7 +199,7 @@ impl ServiceRevision {
     }
 
     /// The differences that a definition does not show.
-    fn changes(&self, earlier: &Self) -> impl Iterator<Item = &'static str> {
+    pub(super) fn changes(&self, earlier: &Self) -> impl Iterator<Item = &'static str> {
         fn differ<T: PartialEq>(a: &Option<T>, b: &Option<T>) -> bool {
             a.is_some() && b.is_some() && a != b
         }

@@ -2,6 +2,10 @@
 //!
 //! They are stored beside the record. That has only random IDs, so reading it gives no way to test a guess.
 
+use crate::provider::variables;
+use crate::record::Running;
+use crate::state::labels;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -295,4 +299,31 @@ impl Record {
             service.secrets.retain(|_, id| keep(id));
         }
     }
+}
+
+/// The files of secrets and configs that containers read from their host, by name. Their values change without a release.
+pub fn live_files<'p>(project: &'p Project, running: &Running) -> BTreeMap<String, &'p Path> {
+    let mut all = BTreeMap::new();
+    for (service, found) in running
+        .services
+        .iter()
+        .filter_map(|(name, found)| Some((project.service(name)?, &found.container)))
+    {
+        // One with an owner or a mode is copied at each start. The digest then has its path, and not its content.
+        let is_copied =
+            found.labels.get(labels::INPUTS) == Some(&variables::inputs_digest(project, service));
+        let is_read = |path: &&Path| {
+            is_copied
+                || found
+                    .mounts
+                    .iter()
+                    .any(|mount| Path::new(&mount.source) == *path)
+        };
+        all.extend(
+            names(service)
+                .into_iter()
+                .filter_map(|name| Some((name.clone(), file(project, &name).filter(is_read)?))),
+        );
+    }
+    all
 }

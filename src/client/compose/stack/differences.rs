@@ -134,11 +134,14 @@ pub(super) fn check_network(project: &Project, key: &str, stack: &mut Stack) {
             "networks.{key}.enable_ipv6: ignored: service names on a cluster are IPv4 only"
         ));
     }
-    if network
-        .driver_opts
-        .keys()
-        .any(|option| option != "encrypted" && option != orc_host::network::MTU)
-    {
+    if network.driver_opts.keys().any(|option| {
+        ![
+            "encrypted",
+            orc_host::network::MTU,
+            orc_host::network::OUTBOUND_OPTION,
+        ]
+        .contains(&option.as_str())
+    }) {
         stack.warnings.push(format!(
             "networks.{key}.driver_opts: ignored: all networks of a cluster share one overlay"
         ));

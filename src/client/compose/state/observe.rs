@@ -41,6 +41,8 @@ pub struct Observed {
     pub data: Option<crate::record::data::Inventory>,
     /// Who writes to the data of the project's services, if the command has asked.
     pub usages: Vec<crate::state::usage::Usage>,
+    /// The containers that mount a project file which another has replaced, if the command has asked.
+    pub stale_mounts: std::collections::BTreeSet<String>,
     /// When the snapshot was taken.
     pub observed_at: Time,
     image_index: BTreeMap<String, usize>,
@@ -80,6 +82,7 @@ impl Observed {
             inherited_volumes: Replicas::new(),
             data: None,
             usages: Vec::new(),
+            stale_mounts: Default::default(),
             observed_at: Time::EPOCH,
             image_index: index,
         }

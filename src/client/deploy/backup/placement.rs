@@ -113,6 +113,18 @@ impl<'a> Planner<'a> {
             };
 
             let node = self.node(item, &destination.source)?;
+            // Only a release ties services to another node.
+            if let (ItemKind::HostPath { .. }, Some(current)) =
+                (&item.kind, self.current_node(item))
+                && !only.is_empty()
+                && self.definition.cluster
+                && *current != node
+            {
+                return Err(Error::conflict(format!(
+                    "{} is on node {current}, which is not available: restore the whole project",
+                    item.title()
+                )));
+            }
             if placements
                 .iter()
                 .any(|other| other.node == node && other.destination.source == destination.source)

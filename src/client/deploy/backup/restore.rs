@@ -411,6 +411,7 @@ impl Restore {
                     journal,
                     placements
                         .iter()
+                        .filter(|_| self.keeps_replaced)
                         .map(|placement| (placement.node.clone(), placement.destination.clone()))
                         .collect(),
                 )

@@ -1,17 +1,21 @@
 //! `backup restore --undo`: returns to the data that the last restore has replaced, and to the revision that ran on it.
 
+use orc_base::Kind;
 use orc_base::{Context, Error, Result};
 use orc_compose::job::request::{Change, JournalStep, Replay, RestoreStep, Staged};
 use orc_compose::plan::{Down, Up};
 use orc_compose::record::Location;
+use orc_compose::record::Revision;
 use orc_compose::record::data::DataSource;
 use orc_compose::record::paths::overlaps;
 use orc_host::backup::{Restored, Scope};
 use orc_host::container::Mount;
 use orc_host::journal::{Entry, PendingRestore};
+use orc_host::swarm::volumes::VolumeState;
 use orc_host::volume::aside::Aside;
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::backup::series::{self, RestoreJournal};
 use crate::backup::session::follow;
@@ -22,25 +26,26 @@ use crate::context::ProjectContext;
 pub(super) async fn remember(
     context: &ProjectContext<'_>,
     journal: &RestoreJournal,
-    mut replaced: Vec<(String, Destination)>,
+    replaced: Vec<(String, Destination)>,
 ) -> Result<()> {
-    replaced.retain(|(_, destination)| destination.keep_as.is_some());
-    let is_whole = journal.pending.only.is_empty()
-        && !context
-            .running(&context.observe().await?)
-            .await?
+    // The data belongs to the last revision that ran, even if it failed or was removed.
+    let has_run = |revision: &&Revision| {
+        revision
             .services
-            .is_empty();
+            .values()
+            .all(|service| service.fingerprint.is_some() || service.replicas == Some(0))
+    };
+    let record = context.record_or_empty().await?;
     let mut new = Restored {
         time: journal.pending.started,
         backup: journal.pending.backup.clone(),
-        revision: context
-            .record_or_empty()
-            .await?
-            .good()
-            .next()
-            .filter(|_| is_whole)
-            .map(|good| good.number),
+        revision: record
+            .revisions
+            .iter()
+            .rfind(has_run)
+            .or(record.good().next())
+            .filter(|_| journal.pending.only.is_empty())
+            .map(|last| last.number),
         replaced,
         replicas: serde_json::to_value(context.survey().await?.0.anonymous)?,
     };
@@ -100,6 +105,25 @@ pub(super) async fn users(context: &ProjectContext<'_>, sources: &[Source]) -> R
     Ok(running.into_keys().collect())
 }
 
+/// Whether the project's unfinished restore is an undo. A restore notes its start before it replaces anything.
+pub async fn is_unfinished(context: &ProjectContext<'_>) -> Result<bool> {
+    let Some(Entry::Restore(pending)) = context.survey().await?.1.entry else {
+        return Ok(false);
+    };
+    let stored = context
+        .connection
+        .backups()
+        .await?
+        .deployment(&Scope::project_subject(&context.project.name))
+        .await?;
+    Ok(stored.restored.is_some_and(|restored| {
+        pending.is_replacing
+            && restored.backup == pending.backup
+            && restored.time < pending.started
+            && !restored.replaced.is_empty()
+    }))
+}
+
 /// `context` has only the project's name. What services have written since the restore is kept in its turn.
 pub async fn run(context: &ProjectContext<'_>) -> Result<()> {
     let (context, subject) = (
@@ -121,16 +145,53 @@ pub async fn run(context: &ProjectContext<'_>) -> Result<()> {
             "{subject} has no restore that kept the data it replaced"
         ))
     })?;
+    let waiting = Up {
+        wait: true,
+        ..Up::default()
+    };
+    if let Some(number) = restored.revision.filter(|_| !context.options.dry_run) {
+        let mut trial = ProjectContext {
+            turn: None,
+            ..context.clone()
+        };
+        (trial.options.dry_run, trial.options.progress) = (true, Mode::Quiet);
+        let (planned, _) =
+            out::collect_notes(trial.submit(Change::Replay(Replay::Undo(number), waiting.clone())))
+                .await;
+        // Anything else may be due to the data that is in place now.
+        if let Err(error) = planned
+            && error.kind() == Kind::NotFound
+        {
+            return Err(error.within("nothing was changed"));
+        }
+    }
+    let copies = context.cluster_volumes().await?;
     let (mut staged, mut replicas) = (Vec::<Staged>::new(), Vec::new());
     for (index, (node, destination)) in restored.replaced.iter().enumerate() {
         let is_same = |(other_node, other): (&String, &Destination)| {
             other_node == node && other.source == destination.source
         };
-        let Some(kept) = destination.keep_as.as_deref().filter(|_| {
-            !staged
-                .iter()
-                .any(|other| is_same((&other.node, &other.destination)))
-        }) else {
+        // What was on a node that the restore could not reach has stayed there.
+        let released = copies.iter().find(|copy| {
+            Some(&*copy.name) == destination.source.volume_name()
+                && copy.state == VolumeState::Released
+        });
+        let kept = destination
+            .keep_as
+            .as_deref()
+            .map(|name| (name, node))
+            .or(released.map(|copy| (&*copy.name, &copy.node)));
+        if staged
+            .iter()
+            .any(|other| is_same((&other.node, &other.destination)))
+        {
+            continue;
+        }
+        let Some((kept, holder)) = kept else {
+            out::warning(&format!(
+                "{} keeps the restored data, because the restore found none there",
+                destination.source
+            ));
             continue;
         };
         let tar = match context.location {
@@ -140,7 +201,7 @@ pub async fn run(context: &ProjectContext<'_>) -> Result<()> {
                     .await?
                     .volumes()
                     .await?
-                    .export_from(node, kept)
+                    .export_from(holder, kept)
                     .await
             }
             _ => connection.volume_data().await?.export_volume(kept).await,
@@ -156,8 +217,13 @@ pub async fn run(context: &ProjectContext<'_>) -> Result<()> {
         let replica = async { follow(backups.stage_archive(tar?, node).await?).await }.await;
         let replica = replica
             .context(|| format!("nothing was changed, because volume {kept} cannot be read"))?;
-        let keep_as =
-            Some(Aside::Replaced.name(kept.rsplit_once('.').map_or(kept, |(name, _)| name), now));
+        let keep_as = Some(
+            Aside::Replaced.name(
+                kept.rsplit_once(".replaced-")
+                    .map_or(kept, |(name, _)| name),
+                now,
+            ),
+        );
         staged.push(Staged {
             node: node.clone(),
             replica: replica.id.clone(),
@@ -215,15 +281,7 @@ pub async fn run(context: &ProjectContext<'_>) -> Result<()> {
     .await?;
     match restored.revision {
         Some(number) => {
-            let replayed = commands::replay(
-                context,
-                Replay::Rollback(Some(number)),
-                Up {
-                    wait: true,
-                    ..Up::default()
-                },
-            )
-            .await;
+            let replayed = commands::replay(context, Replay::Undo(number), waiting).await;
             replayed
                 .context(|| format!("the data is back in place, but revision {number} is not"))?;
             submit(Change::Journal(JournalStep::Inherit(Default::default()))).await

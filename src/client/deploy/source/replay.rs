@@ -2,7 +2,6 @@
 
 use orc_base::Result;
 use orc_compose::job::request::Replay;
-use orc_compose::model::service::Service;
 use orc_compose::plan::Up;
 use orc_compose::record::Revision;
 use orc_docker_api::sources::{Action, Deployed, Report, Request, Status};
@@ -75,7 +74,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         } else if request.action == Action::Redeploy {
             commands::replay(context, Replay::Redeploy, options).await?;
         } else {
-            Box::pin(roll_back(context, revision, options)).await?;
+            commands::replay(context, Replay::Rollback(Some(revision.number)), options).await?;
         }
         let commit = self.commits(revision).next().cloned();
         let revision = latest(context).await?;
@@ -105,41 +104,4 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             .map_or("could not be", |_| "was");
         format!("revision {} {verb} restored", good.number)
     }
-}
-
-/// An old migration may refuse the newer schema, which must not keep the other services from returning.
-async fn roll_back(context: &ProjectContext<'_>, revision: &Revision, up: Up) -> Result<u64> {
-    let attempt =
-        async |up| commands::replay(context, Replay::Rollback(Some(revision.number)), up).await;
-    let error = match attempt(up.clone()).await {
-        Err(error) => error,
-        done => return done,
-    };
-    let project = revision.definition(&context.project.name)?;
-    let running = context.running(&context.observe().await?).await?;
-    let (one_shot, others): (Vec<_>, Vec<_>) = project
-        .services
-        .values()
-        .partition(|service| project.runs_to_completion(service));
-    let has_failed = |service: &&Service| {
-        running
-            .services
-            .get(&service.name)
-            .is_some_and(|found| found.is_failing)
-    };
-    if others.is_empty() || !one_shot.iter().any(has_failed) {
-        return Err(error);
-    }
-    out::warning(&format!(
-        "{error}: continuing without the one-shot services"
-    ));
-    let names = others.into_iter().map(|service| service.name.clone());
-    attempt(Up {
-        services: names
-            .filter(|name| revision.services.get(name).is_some_and(|old| !old.stopped))
-            .collect(),
-        no_deps: true,
-        ..up
-    })
-    .await
 }

@@ -4,6 +4,9 @@ mod contents;
 pub(crate) mod editor;
 mod supplement;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use orc_compose::record::secrets;
+use orc_host::container::MAX_GIVEN_FILE;
 use std::sync::Arc;
 
 use orc_base::Result;
@@ -68,7 +71,26 @@ pub(crate) async fn definition(
         }
         let project = release.definition(name)?;
         stored.values = contents::values(daemon, supplied, &release).await?;
+        for (name, path) in secrets::live_files(&project, &running) {
+            if let (Some(value), Ok(content)) = (
+                stored.values.get_mut(&name),
+                orc_base::fs::read_limited(path, MAX_GIVEN_FILE as u64),
+            ) {
+                value.base64 = BASE64_STANDARD.encode(content);
+            }
+        }
         let mut derived = describe(&project, supplied.cluster, &stored)?;
+        // A restore deploys from a temporary directory, and leaves the data where it is.
+        for path in derived
+            .paths
+            .values_mut()
+            .filter(|path| path.writable && !path.path.exists())
+        {
+            path.path = record
+                .data
+                .path_of(&project, &path.path)
+                .unwrap_or(path.path.clone());
+        }
         for (name, service) in &project.services {
             if let Some(count) = release
                 .services

@@ -48,6 +48,9 @@ pub(crate) async fn prepare_for_host<'p>(
     let mut transfer = prepare(world, &mut project, up, &data, Location::Host).await?;
     warnings.extend(policy::apply(context, up, &transfer.findings)?);
     transfer.warnings.append(&mut warnings);
+    if !is_one_off {
+        transfer.stale_mounts = crate::data::paths::stale_mounts(context, observed).await;
+    }
     transfer.usages =
         writers::on_host(&context.with_project(&project), observed, &transfer).await?;
     if !dry_run {

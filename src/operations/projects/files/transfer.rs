@@ -31,6 +31,7 @@ pub(crate) struct Transfer {
     pub(crate) sent: orc_compose::record::SentFiles,
     /// On a host, who writes to the data that the services mount.
     pub(crate) usages: Vec<orc_compose::state::usage::Usage>,
+    pub(crate) stale_mounts: std::collections::BTreeSet<String>,
     pub(super) cluster: bool,
     pub(crate) images: BTreeMap<String, Tree>,
     /// The images of directories that running containers may be writing to.
@@ -64,6 +65,12 @@ impl Transfer {
         let mut known = self.usages.iter();
         if known.any(|usage| usage.is_special || !usage.writers.is_empty()) {
             observed.to_mut().usages.clone_from(&self.usages);
+        }
+        if !self.stale_mounts.is_empty() {
+            observed
+                .to_mut()
+                .stale_mounts
+                .clone_from(&self.stale_mounts);
         }
         observed
     }

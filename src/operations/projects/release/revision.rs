@@ -1,5 +1,6 @@
 //! Executes a deployment, and stores it in the project's record before and afterwards.
 
+use orc_compose::plan::{Action, Operation};
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
@@ -79,7 +80,9 @@ impl RecordedState {
         }
         let mut deployed = context.target.scope(context.project, up)?;
         deployed.retain(|name| {
-            up.recreate_of(name) != Recreate::Never || !self.running.services.contains_key(name)
+            up.recreate_of(name) != Recreate::Never
+                || !self.running.services.contains_key(name)
+                || up.scale.get(name) == Some(&0)
         });
         Ok(deployed)
     }
@@ -278,7 +281,40 @@ impl RecordedState {
                 context.notice(Notice::RoutesAreDown(services));
             }
         }
-        let undo = Undo::new(before, self, plan, deployed, rollbacks, failure.clone());
+        let mut rollbacks = rollbacks.to_vec();
+        // A version that stays must not have the routes of the one that has failed to replace it.
+        for (name, old) in &before.running.services {
+            let digest = |state: &Self| {
+                state
+                    .observed
+                    .routes
+                    .get(name)
+                    .map(|routes| routes.digest.clone())
+            };
+            let is_replaced = |step: &Operation| {
+                step.service.as_ref() == Some(name)
+                    && matches!(step.action, Action::CreateContainer { .. })
+            };
+            let stays = self
+                .observed
+                .containers
+                .iter()
+                .any(|now| now.id == old.container.id && now.state.is_active());
+            if stays
+                && digest(&before) != digest(&self)
+                && plan.operations().iter().any(is_replaced)
+                && rollbacks.iter().all(|(other, _)| other != name)
+            {
+                rollbacks.push((
+                    name.clone(),
+                    old.container
+                        .labels
+                        .get(orc_compose::state::labels::CONFIG_HASH)
+                        .cloned(),
+                ));
+            }
+        }
+        let undo = Undo::new(before, self, plan, deployed, &rollbacks, failure.clone());
         context.turn.set_stage(Some(undo));
         failure
     }

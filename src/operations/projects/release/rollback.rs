@@ -32,7 +32,7 @@ pub(crate) async fn replay(context: &ProjectContext<'_>, which: Replay, up: Up) 
         }
     }
     let open = async || RecordedState::open(context, context.observe().await?).await;
-    let (mut state, up) = (
+    let (mut state, mut up) = (
         open().await?,
         Up {
             awaits_verdict: up.wait,
@@ -42,7 +42,7 @@ pub(crate) async fn replay(context: &ProjectContext<'_>, which: Replay, up: Up) 
     loop {
         let error = match Box::pin(replay_one(context, state, which.clone(), up.clone())).await {
             Err(error)
-                if matches!(which, Replay::Rollback(None))
+                if matches!(which, Replay::Rollback(_))
                     && context.world.job.check_inputs().is_ok() =>
             {
                 error
@@ -52,21 +52,66 @@ pub(crate) async fn replay(context: &ProjectContext<'_>, which: Replay, up: Up) 
         let (Some(Chosen(tried)), Ok(after)) = (context.turn.stage(), open().await) else {
             return Err(error);
         };
-        let has_failed = after
-            .record
-            .find(tried)
-            .is_ok_and(|tried| !tried.outcome.is_good());
-        match after.record.rollback_target() {
-            Ok(next) if has_failed && next.number < tried => {
+        let (revision, reason) = (
+            after.record.find(tried)?,
+            error
+                .to_string()
+                .lines()
+                .next()
+                .unwrap_or_default()
+                .to_owned(),
+        );
+        match (
+            after.record.rollback_target(),
+            without_failed_jobs(context, revision, &after)?,
+        ) {
+            (_, Some(services)) if up.services.is_empty() => {
+                (up.services, up.no_deps) = (services, true);
+                context.warn(&format!(
+                    "{reason}: continuing without the one-shot services"
+                ));
+            }
+            (Ok(next), _)
+                if matches!(which, Replay::Rollback(None))
+                    && !revision.outcome.is_good()
+                    && next.number < tried =>
+            {
+                (up.services, up.no_deps) = (Vec::new(), false);
                 context.turn.set_stage(Some(Chosen(next.number)));
+                context.warn(&format!("revision {tried} does not work either: {reason}"));
             }
             _ => return Err(error),
         }
-        context.warn(&format!("revision {tried} does not work either: {error}"));
         context.turn.set_stage(None::<Undo>);
         state = after;
         state.save(context).await;
     }
+}
+
+/// The other services of `revision`, if a one-shot service has failed. An old migration may refuse the newer schema, which
+/// must not keep them from returning.
+fn without_failed_jobs(
+    context: &ProjectContext<'_>,
+    revision: &Revision,
+    state: &RecordedState,
+) -> Result<Option<Vec<String>>> {
+    let project = revision.definition(&context.project.name)?;
+    let (jobs, others): (Vec<_>, Vec<_>) = project
+        .services
+        .values()
+        .partition(|service| project.runs_to_completion(service));
+    let has_failed = jobs.iter().any(|job| {
+        state
+            .running
+            .services
+            .get(&job.name)
+            .is_some_and(|found| found.is_failing)
+    });
+    let names = others
+        .into_iter()
+        .map(|service| service.name.clone())
+        .filter(|name| revision.services.get(name).is_some_and(|old| !old.stopped));
+    Ok(Some(Vec::from_iter(names)).filter(|names| has_failed && !names.is_empty()))
 }
 
 async fn replay_one(
@@ -94,6 +139,17 @@ async fn replay_one(
             },
             "rollback",
         ),
+        Replay::Undo(_) => {
+            crate::release::secrets::use_newest(&state.record, &mut revision);
+            (
+                Up {
+                    rollback: true,
+                    remove,
+                    ..up
+                },
+                "undo",
+            )
+        }
         Replay::Failover => (
             Up {
                 rollback: true,
@@ -174,6 +230,7 @@ async fn choose(
             }
             revision
         }
+        Replay::Undo(number) => record.find(*number)?,
         Replay::Redeploy | Replay::Failover => {
             last.ok_or_else(|| Error::not_found("no good revision to deploy again"))?
         }
@@ -251,7 +308,7 @@ async fn deploy(
         ..context.clone()
     };
     let by = match verb {
-        "rollback" => format!("rollback to {}", revision.number),
+        "rollback" | "undo" => format!("rollback to {}", revision.number),
         "resume" => revision.by.clone(),
         _ => verb.to_owned(),
     };

@@ -1,5 +1,7 @@
 //! Stores the values of a release's secrets and configs, and gives them back to a rollback or restore.
 
+use crate::release::state::RecordedState;
+use orc_compose::model::paths::Paths;
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Id, Result};
@@ -201,6 +203,63 @@ async fn read<'a>(
     Ok(None)
 }
 
+/// Before a restore removes the containers: stores the values that they have from files which were changed since `up`.
+pub(crate) async fn adopt_live(context: &ProjectContext<'_>) -> Result<()> {
+    let mut state = RecordedState::open(context, context.observe().await?).await?;
+    let Some(latest) = state
+        .record
+        .revisions
+        .iter()
+        .rfind(|latest| latest.author.is_none())
+    else {
+        return Ok(());
+    };
+    let mut project = latest.definition(&context.project.name)?;
+    let names = Vec::from_iter(secrets::live_files(&project, &state.running).into_keys());
+    if names.is_empty() {
+        return Ok(());
+    }
+    project.paths = Paths::closed(context.world.platform.mounted(&project).0);
+    for name in names {
+        let stored = read(context, state.record.secret_versions(&name).into_iter()).await?;
+        let Some(((old, _), live)) = stored
+            .zip(Value::read(&project, &name))
+            .filter(|((_, stored), live)| stored.content != live.content)
+        else {
+            continue;
+        };
+        let new = Id::random().short().to_owned();
+        let services = state
+            .record
+            .revisions
+            .iter_mut()
+            .flat_map(|revision| revision.services.values_mut());
+        services
+            .flat_map(|service| service.secrets.values_mut())
+            .filter(|id| **id == old)
+            .for_each(|id| id.clone_from(&new));
+        state.secrets.insert(new, live);
+    }
+    state.try_save(context).await
+}
+
+/// Gives `revision` the newest value of each of its secrets.
+pub(super) fn use_newest(record: &Record, revision: &mut Revision) {
+    for (name, id) in revision
+        .services
+        .values_mut()
+        .flat_map(|service| &mut service.secrets)
+    {
+        if let Some(newest) = record
+            .secret_versions(name)
+            .first()
+            .filter(|_| name.starts_with("secrets."))
+        {
+            id.clone_from(newest);
+        }
+    }
+}
+
 /// A restored project with the secrets that were last deployed, because those of its backup may have been revoked.
 pub(crate) async fn keep_current(context: &ProjectContext<'_>, record: &Record) -> Result<Project> {
     let (mut project, mut values) = (context.project.clone(), Values::default());
@@ -221,7 +280,7 @@ pub(crate) async fn keep_current(context: &ProjectContext<'_>, record: &Record) 
             .flat_map(|good| good.services.values())
             .find_map(|service| service.secrets.get(&name));
         let ids = good
-            .filter(|_| routes.get(&name) != Some(&true))
+            .filter(|_| routes.get(&name) == Some(&false))
             .into_iter()
             .chain(record.secret_versions(&name));
         let Some((id, current)) = read(context, ids).await? else {

@@ -41,6 +41,7 @@ async fn a_replica_is_judged_by_its_role_state_and_age() {
         (Job, "exited 1", 900, Failed),
         (Either, "exited 1", 1, Failed),
         (Server, "exited 137", 1, Stopped),
+        (Job, "exited 137", 60, Failed),
         (Server, "out of memory", 1, Failed),
         (Server, "stopped", 1, Stopped),
         (Server, "restarting", 29, Failing),

@@ -148,7 +148,7 @@ test("revisions show their differences, and roll back", async () => {
 test("a service that is removed or scaled to zero stays part of its project", async () => {
   await page.goto(`${ui.origin}/projects/shop`);
   await act(page, "Remove", "cache");
-  await page.getByRole("button", { name: "Start project shop" }).click();
+  await page.getByRole("button", { name: "Start project shop", exact: true }).click();
   await link(page, "cache: Running").waitFor();
   await act(page, "Scale", "cache", 0);
   await shows(region(page, "Scaled to zero"), "cache");

@@ -1,3 +1,5 @@
+//! The findings for each edit of a project with data.
+
 use orc_compose::record::Revision;
 use orc_host::volume::project_files::PathKind;
 use serde_json::json;
