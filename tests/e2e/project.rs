@@ -219,6 +219,7 @@ transcripts! {
     jobs: host, cluster;
     routed_updates: host, cluster;
     cluster_defaults: host;
+    stopped_files: host, cluster;
     undone_restores: host;
     migrations: host;
     obstacles: cluster;

@@ -73,6 +73,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
         "com.docker.stack.image orc.dev/after orc.dev/at-most-one orc.dev/autoscale orc.dev/autoscale-*
          orc.dev/autoscaling-v2 orc.dev/canary orc.dev/canary-state orc.dev/compose orc.dev/constraints-from-file
          orc.dev/ends orc.dev/forced orc.dev/idle-replicas orc.dev/idle-timeout orc.dev/image-checks orc.dev/iteration
+         orc.dev/keeps-layers orc.dev/kept-layers orc.dev/layers-node
          orc.dev/last-schedule-time orc.dev/moved-from orc.dev/relocating orc.dev/runtime-handler orc.dev/schedule
          orc.dev/path-nodes orc.dev/shared-paths orc.dev/stopped-replicas orc.dev/update",
     ),

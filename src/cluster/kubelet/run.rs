@@ -55,6 +55,7 @@ impl Agent {
             move || node::lease::renew(shared.clone())
         });
         tasks.spawn("released volumes", crate::claims::reclaim(shared.clone()));
+        tasks.spawn("kept layers", crate::execute::layers::collect(host.clone()));
         tasks.spawn("events", write_events(shared.clone(), event_receiver));
         // Observe the existing containers before making any decision.
         let (events, existing) = Duty::new("agent-start", RETRY_DELAY)

@@ -11,9 +11,22 @@ use k8s_openapi::api::core::v1::Pod;
 use orc_kube::annotation::or_warn;
 use orc_swarm::keys::SLOT;
 
+use crate::object::ResourceExt;
+
 /// The pod's slot, or zero if it has none.
 pub fn pod_slot(pod: &Pod) -> u64 {
     or_warn(SLOT.get(pod)).unwrap_or(0)
+}
+
+/// Names the writable layers of a ReplicaSet's slot on a node. The namespace keeps others from claiming them.
+pub fn layers_name(namespace: &str, set_uid: &str, slot: u64) -> String {
+    format!("{namespace}.{set_uid}.{slot}")
+}
+
+/// [`layers_name`] for the slot of a pod.
+pub fn pod_layers(pod: &Pod) -> Option<String> {
+    let owner = pod.controller()?;
+    Some(layers_name(pod.namespace(), &owner.uid, pod_slot(pod)))
 }
 
 /// The slots for the next pods, in order. `same_template` are the pods of the new pod's template, `all` those

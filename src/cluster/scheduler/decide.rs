@@ -111,7 +111,11 @@ fn best_node(assignments: &Assignments, pod_info: &PodInfo, seed: u64) -> Option
     let mut best: Option<(i64, u64, usize)> = None;
     for slot in query.candidates().filter(|slot| query.fits(*slot)) {
         feasible += 1;
-        let score = scorer.score(slot);
+        let score = if pod_info.layers_node.as_ref() == Some(&assignments.node_infos[slot].name) {
+            i64::MAX
+        } else {
+            scorer.score(slot)
+        };
         if best.is_none_or(|(best_score, ..)| score >= best_score) {
             let node = assignments.summaries[slot].name_hash;
             let tie_breaker = if preferred == Some(node) {

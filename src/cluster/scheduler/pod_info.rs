@@ -13,6 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelecto
 use orc_base::Time;
 use orc_kube::selector::{self, Labels};
 use orc_reconcile::object::ResourceExt;
+use orc_swarm::keys::LAYERS_NODE;
 
 use crate::predecessors::Replica;
 use crate::resources::Resources;
@@ -50,6 +51,8 @@ pub struct PodInfo {
     /// A terminating pod still holds its resources, but no longer counts for affinity or spread.
     pub terminating: bool,
     pub replica: Option<Replica>,
+    /// The node that has the files of the pod's stopped predecessor. It wins if the pod fits.
+    pub(crate) layers_node: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -143,6 +146,7 @@ impl PodInfo {
             volumes: Vec::new(),
             terminating: pod.is_terminating(),
             replica: Replica::of(pod),
+            layers_node: pod.annotations().get(LAYERS_NODE).cloned(),
         }
     }
 

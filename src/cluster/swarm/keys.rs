@@ -69,6 +69,10 @@ pub const START_AFTER: Key<Vec<Dependency>> = Key::list("orc.dev/after");
 pub const AT_MOST_ONE: Key<bool> = Key::text("orc.dev/at-most-one");
 /// On a pod: the node that its predecessor was evicted from, and the reason, such as `n2 stopped responding`.
 pub const MOVED_FROM: &str = "orc.dev/moved-from";
+/// On the ReplicaSet of a stopped service: the node that has the writable layers of each slot.
+pub const KEPT_LAYERS: Key<BTreeMap<u64, String>> = Key::json("orc.dev/kept-layers");
+/// On a pod: the node that has the writable layers of the last pod in its slot.
+pub const LAYERS_NODE: &str = "orc.dev/layers-node";
 /// The taint of a node with the availability `drain`.
 pub const DRAINED: &str = "orc.dev/drained";
 /// On a namespace: it was created for a stack, and is deleted once it is empty.

@@ -10,21 +10,22 @@ use k8s_openapi::api::core::v1::Pod;
 use orc_base::{Error, Result};
 use orc_host::container::Mount;
 use orc_host::storage::in_use::{KEPT_REVISIONS, References};
-use orc_host::swarm::STACK;
+use orc_host::swarm::{KEEPS_LAYERS, STACK};
 use orc_host::volume::project_files::{is_cluster_image, mounted_image};
+use orc_kube::annotation::or_warn;
 use orc_kube::kinds::{
     CONTROLLER_REVISION, CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, NODE, PERSISTENT_VOLUME, POD,
     REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET,
 };
 use orc_kube::volume_keys::LOCAL_PROVISIONER;
 use orc_kube::{Object, ObjectKind, Objects};
-use orc_reconcile::informer;
 use orc_reconcile::object::ResourceExt as _;
 use orc_reconcile::templates::REVISION;
 use orc_reconcile::volume::mounts::SLOT_VARIABLE;
 use orc_reconcile::volume::record::{RETAINED, VolumeRecord};
+use orc_reconcile::{informer, slots};
 use orc_swarm::extras::{Extras, expand, is_template, variables};
-use orc_swarm::keys::{APPLIED, EXTRAS, PREVIOUS};
+use orc_swarm::keys::{APPLIED, EXTRAS, KEPT_LAYERS, LAYERS_NODE, PREVIOUS};
 use orc_swarm_api::applied::Applied;
 use orc_swarm_api::projects;
 use orc_swarm_api::read::list;
@@ -48,9 +49,24 @@ const SLOT_DIGITS: usize = 6;
 /// The images and volumes that `node` must keep.
 pub async fn read(objects: &dyn Objects, node: &str) -> Result<References> {
     let (mut collector, mut stacks) = (Collector::default(), BTreeSet::new());
+    let (mut owners, mut stopped) = (BTreeSet::new(), Collector::default());
     for (kind, path) in TEMPLATES {
         for workload in without_old_revisions(list(objects, kind).await?) {
             collector.add_pod(&workload, workload.get(path), node);
+            if workload.label(KEEPS_LAYERS).is_some() {
+                stopped.add_pod(&workload, workload.get(path), node);
+            }
+            // The newest revision comes first.
+            if workload
+                .controller()
+                .is_some_and(|owner| owners.insert(owner.uid))
+            {
+                let kept = or_warn(KEPT_LAYERS.get(&workload)).unwrap_or_default();
+                for (slot, _) in kept.into_iter().filter(|(_, holder)| holder == node) {
+                    let name = slots::layers_name(workload.namespace(), workload.uid(), slot);
+                    collector.references.layers.insert(name);
+                }
+            }
             for key in [APPLIED, PREVIOUS] {
                 let applied = Applied::from_annotation(&workload, key).unwrap_or_else(|error| {
                     collector.add_unreadable(workload.annotation(key), &error);
@@ -67,6 +83,12 @@ pub async fn read(objects: &dyn Objects, node: &str) -> Result<References> {
     }
     for pod in list(objects, &POD).await? {
         collector.add_pod(&pod, &pod.clone().into_value(), node);
+        if pod.annotation(LAYERS_NODE) == Some(node) {
+            collector
+                .references
+                .layers
+                .extend(slots::pod_layers(&pod.to()?));
+        }
     }
     let cache = informer::read(objects, &[&NODE, &PERSISTENT_VOLUME]).await?;
     if cache
@@ -83,6 +105,7 @@ pub async fn read(objects: &dyn Objects, node: &str) -> Result<References> {
         templates,
         is_incomplete,
     } = collector;
+    references.stopped_volumes = stopped.references.volumes;
     for volume in cache.volumes.all() {
         // Bound or not, the reclaim policy decides when the data is deleted.
         let source = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());

@@ -48,6 +48,8 @@ pub const STACK_IMAGE: &str = "com.docker.stack.image";
 /// Label set to `true` on a service deployed by `orc up`. Where single-host Compose and Swarm differ, such a
 /// service follows single-host Compose.
 pub const COMPOSE: &str = "orc.dev/compose";
+/// The label of a stopped service whose next tasks get the writable layers of the last ones.
+pub const KEEPS_LAYERS: &str = "orc.dev/keeps-layers";
 /// The only template driver of secrets and configs.
 pub const TEMPLATE_DRIVER: &str = "golang";
 

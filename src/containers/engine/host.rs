@@ -6,7 +6,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use orc_base::{Error, Id, Result};
 use orc_host::container::archive::{CommitSpec, PathArchive, PathChange, PathStat, WriteOptions};
-use orc_host::container::sandbox::{Connection, Destination, PathType, Sandbox, SandboxSpec};
+use orc_host::container::sandbox::{
+    Connection, Destination, LayerSource, PathType, Sandbox, SandboxSpec,
+};
 use orc_host::container::stats::Stats;
 use orc_host::container::stop::StopOptions;
 use orc_host::container::update::ContainerUpdate;
@@ -35,7 +37,7 @@ use orc_host::volume::{Volume, VolumeContent, VolumeSpec};
 use crate::builder::builds;
 use crate::config::{limits, termination_log};
 use crate::container::handle::ContainerHandle;
-use crate::container::{archive, commit, create, inspect, remove, start, stats, stop, top};
+use crate::container::{archive, commit, create, inspect, layer, remove, start, stats, stop, top};
 use crate::core::{Core, blocking, run_to_completion};
 use crate::engine::Engine;
 use crate::image::{images, registries};
@@ -509,6 +511,24 @@ impl orc_host::Sandboxes for Engine {
     async fn prepare_host_path(&self, path: &str, path_type: PathType) -> Result<()> {
         let path = path.to_owned();
         crate::core::blocking(move || host_path::prepare(path.as_ref(), path_type)).await
+    }
+
+    async fn keep_layer(&self, container: &str, name: &str) -> Result<()> {
+        layer::keep(&self.core, container, name.parse()?).await
+    }
+
+    async fn inherit_layer(&self, container: &str, from: LayerSource<'_>) -> Result<()> {
+        layer::inherit(&self.core, container, from).await
+    }
+
+    async fn kept_layers(&self) -> Result<Vec<String>> {
+        let core = self.core.clone();
+        blocking(move || core.images.snapshot_store().kept()).await
+    }
+
+    async fn remove_kept_layer(&self, name: &str) -> Result<()> {
+        let (core, name) = (self.core.clone(), name.parse()?);
+        blocking(move || core.images.snapshot_store().remove_kept(&name)).await
     }
 
     async fn connect_to_sandbox(

@@ -394,6 +394,11 @@ impl Images {
         self.0.snapshots.remove(container)
     }
 
+    /// For passing snapshots on from one container to the next.
+    pub fn snapshot_store(&self) -> &Snapshots {
+        &self.0.snapshots
+    }
+
     /// Lists the containers that have a snapshot.
     pub fn snapshots(&self) -> Result<Vec<Id>> {
         self.0.snapshots.list()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use orc_base::Result;
 use orc_host::container::RestartPolicy;
-use orc_host::swarm::{Service, ServiceMode, ServiceSpec, UpdateState};
+use orc_host::swarm::{KEEPS_LAYERS, Service, ServiceMode, ServiceSpec, UpdateState};
 
 use crate::converge::rollout;
 use crate::converge::swarm::RolloutStatus;
@@ -41,6 +41,7 @@ pub fn stopped_spec(spec: &ServiceSpec) -> ServiceSpec {
 /// The inverse of [`stopped_spec`].
 pub fn started_spec(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
+    spec.labels.remove(KEEPS_LAYERS);
     if let Some(stored) = spec.labels.remove(STOPPED) {
         spec.task
             .constraints
@@ -167,6 +168,7 @@ impl<'a> ClusterPlanner<'a> {
         self.changes.get(key).map(|(step, _)| *step)
     }
 
+    /// `strict` is false for a service that is removed next, which then need not keep its files.
     pub(super) fn stop(
         &mut self,
         service: &Service,
@@ -175,8 +177,12 @@ impl<'a> ClusterPlanner<'a> {
         cause: &str,
         after: Vec<usize>,
     ) -> usize {
+        let mut spec = stopped_spec(&service.spec);
+        if strict {
+            spec.labels.insert(KEEPS_LAYERS.into(), "true".into());
+        }
         let action = ClusterAction::Stop {
-            spec: stopped_spec(&service.spec),
+            spec,
             timeout,
             strict,
         };

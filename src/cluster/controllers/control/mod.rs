@@ -33,6 +33,7 @@ pub mod stateful_set;
 pub mod update;
 pub mod volume;
 
+mod kept_layers;
 mod notice;
 mod ownership;
 pub(crate) mod replacement;

@@ -19,13 +19,13 @@ use orc_reconcile::operation::{Action, Decision};
 use orc_reconcile::reference::{Kind, Ref};
 use orc_reconcile::volume::mounts::{has_slot_volumes, may_have_volumes};
 use orc_reconcile::{names, pods, slots};
-use orc_swarm::keys::{MOVED_FROM, SLOT};
+use orc_swarm::keys::{LAYERS_NODE, MOVED_FROM, SLOT};
 use serde_json::json;
 
 use crate::control::Controller;
-use crate::control::failover;
 use crate::control::ownership::{claim_objects, controller_reference, orphan_labels};
 use crate::control::workload::{created_event, delete_pod, status_patch};
+use crate::control::{failover, kept_layers};
 
 /// The annotation with the replica count of the owning Deployment.
 pub(crate) const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
@@ -116,10 +116,12 @@ impl Controller for ReplicaSetController {
                 &mut decision,
             );
         }
-        if active.len() < usize::try_from(desired_replicas(set)).unwrap_or(0)
-            && awaits_free_slot(cache, object_ref, set)
-        {
+        let lacks_pods = active.len() < usize::try_from(desired_replicas(set)).unwrap_or(0);
+        if lacks_pods && awaits_free_slot(cache, object_ref, set) {
             decision.schedule_requeue(now.plus(SLOT_RETRY));
+        } else if lacks_pods && let Some(until) = kept_layers::awaited_until(cache, &inactive, now)
+        {
+            decision.schedule_requeue(until);
         } else if !set.is_terminating() {
             let (mut replaced, staying): (Vec<_>, Vec<_>) = active
                 .iter()
@@ -220,13 +222,10 @@ fn scale(
             decision,
         );
     }
-    for pod in surplus(
-        cache,
-        object_ref,
-        set,
-        active,
-        current.saturating_sub(desired).min(MAX_BURST),
-    ) {
+    let excess = current.saturating_sub(desired).min(MAX_BURST);
+    let leaving = surplus(cache, object_ref, set, active, excess);
+    kept_layers::sync(cache, (object_ref, set), active, &leaving, decision);
+    for pod in leaving {
         let cause = format!("{current} active, {desired} desired");
         delete_pod(object_ref, set, pod, &cause, decision);
     }
@@ -250,6 +249,7 @@ fn create(
         &sibling_pods(cache, object_ref, set),
         slot_count(set),
     );
+    let layers = kept_layers::nodes(set);
     let taken = |name: &str| cache.pods.get(&object_ref.namespace, name).is_some();
     for name in names::unused(&object_ref.name, &names::seed(set), count, taken) {
         let target = Ref::new::<Pod>(&object_ref.namespace, &name);
@@ -257,6 +257,9 @@ fn create(
         let mut object = pods::from_template(template, &target, &prefix, &owner);
         if let Some(slot) = free_slots.next() {
             object["metadata"]["annotations"][SLOT.name] = json!(slot.to_string());
+            if let Some(node) = layers.get(&slot) {
+                object["metadata"]["annotations"][LAYERS_NODE] = json!(node);
+            }
             if let Some(reason) = failover::moved_from(cache, inactive, slot) {
                 object["metadata"]["annotations"][MOVED_FROM] = json!(reason);
             }

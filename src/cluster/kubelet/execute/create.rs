@@ -21,7 +21,7 @@ use crate::execute::hooks::Hooks;
 use crate::execute::inputs::gather_inputs;
 use crate::execute::inspect::inspect_attempt;
 use crate::execute::outcome::{Failure, Outcome};
-use crate::execute::{anonymous_volumes, orphans, owners, restored, stop};
+use crate::execute::{anonymous_volumes, layers, orphans, owners, restored, stop};
 use crate::images::mounted;
 use crate::naming;
 use crate::translate::container::{ContainerContext, TranslatedContainer};
@@ -139,7 +139,7 @@ async fn create_and_start(
     options: ContainerContext<'_>,
 ) -> Result<(Attempt, Result<(), Failure>), Failure> {
     let shared = &ctx.shared;
-    let restart_count = options.restart_count;
+    let (restart_count, image) = (options.restart_count, options.image);
     let translated = build_spec(ctx, desired, container, options).await;
     let translated = translated.map_err(Failure::with_reason("CreateContainerConfigError"))?;
     for warning in &translated.warnings {
@@ -169,7 +169,9 @@ async fn create_and_start(
             owners::check(&shared.deps, desired.pod.namespace(), &translated.spec).await?;
         }
         mounted::seed(&*shared.deps.host, &name, &translated.spec.mounts).await?;
-        create_container(ctx, &name, &translated.spec).await
+        let id = create_container(ctx, &name, &translated.spec).await?;
+        layers::inherit(ctx, (desired, container), &id, &image.id).await?;
+        Ok(id)
     };
     let created: Result<String> = created.await;
     let id = created.map_err(Failure::with_reason("CreateContainerError"))?;

@@ -4,7 +4,7 @@
 //! The files form layers, and each imports only from the layers before its own:
 //!
 //! 1. `context`, `outcome`, `hooks`, `identity`, `inspect` and `token`: types and helpers.
-//! 2. `anonymous_volumes`, `csi`, `drain`, `inputs`, `orphans`, `owners`, `restored`, `stop` and `storage`: steps of operations.
+//! 2. `anonymous_volumes`, `csi`, `drain`, `inputs`, `layers`, `orphans`, `owners`, `restored`, `stop` and `storage`: steps of operations.
 //! 3. `admit`, `sandbox`, `projection`, `image`, `create`, `probe`, `resize` and `remove`: the operations.
 //! 4. `run`: dispatches an operation.
 
@@ -20,6 +20,7 @@ mod identity;
 mod image;
 mod inputs;
 pub(crate) mod inspect;
+pub(crate) mod layers;
 mod orphans;
 pub(crate) mod outcome;
 mod owners;

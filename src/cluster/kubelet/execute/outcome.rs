@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use orc_base::{Error, Result, Time};
+use orc_base::{Error, Kind, Result, Time};
 use orc_host::container::sandbox::Sandbox;
 use orc_host::image::Image;
 
@@ -71,4 +71,11 @@ pub(crate) enum Outcome {
     Deleted(Result<bool>),
     /// The operation panicked. The log has the details.
     Panicked,
+}
+
+pub(super) fn ignore_not_found(result: Result<()>) -> Result<()> {
+    match result {
+        Err(error) if error.kind() == Kind::NotFound => Ok(()),
+        other => other,
+    }
 }

@@ -2,15 +2,16 @@
 //!
 //! Each removal is attempted even if an earlier one failed, and all are idempotent.
 
-use orc_base::{Context, Error, Kind, Result};
+use orc_base::{Context, Error, Result};
 use orc_host::container::RemoveOptions;
 use orc_host::volume::csi;
 use orc_kube::kinds::POD;
 use orc_kube::{DeleteOptions, Deleted, Reason, Target};
 use orc_reconcile::object::ResourceExt;
 
-use crate::execute::anonymous_volumes;
 use crate::execute::context::OperationContext;
+use crate::execute::outcome::ignore_not_found;
+use crate::execute::{anonymous_volumes, layers};
 use crate::naming;
 use crate::pod_state::DesiredState;
 
@@ -34,13 +35,6 @@ pub(crate) async fn container(ctx: &OperationContext, id: &str) -> Result<()> {
         host.remove_container(id, options).await
     };
     ignore_not_found(removed.await).context(|| format!("remove container {}", naming::short_id(id)))
-}
-
-fn ignore_not_found(result: Result<()>) -> Result<()> {
-    match result {
-        Err(error) if error.kind() == Kind::NotFound => Ok(()),
-        other => other,
-    }
 }
 
 /// Removes the sandbox of a pod, if it has one, and unpublishes its CSI volumes.
@@ -79,6 +73,7 @@ pub(crate) async fn sandbox(ctx: &OperationContext) -> Result<()> {
 /// Removes the containers, the sandbox and the volumes of a pod.
 pub(crate) async fn pod_resources(ctx: &OperationContext) -> Result<()> {
     let host = &ctx.shared.deps.host;
+    layers::keep(ctx).await?;
     let mut errors = Vec::new();
     for id in ctx.state.attempts.keys() {
         errors.extend(container(ctx, id).await.err());

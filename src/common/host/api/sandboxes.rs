@@ -4,7 +4,9 @@ use async_trait::async_trait;
 use orc_base::{Error, Result};
 
 use crate::container::Resources;
-use crate::container::sandbox::{Connection, Destination, PathType, Sandbox, SandboxSpec};
+use crate::container::sandbox::{
+    Connection, Destination, LayerSource, PathType, Sandbox, SandboxSpec,
+};
 
 /// The namespaces that the containers of a pod share.
 #[async_trait]
@@ -37,6 +39,30 @@ pub trait Sandboxes: Send + Sync {
     async fn prepare_host_path(&self, path: &str, path_type: PathType) -> Result<()> {
         let _ = (path, path_type);
         Err(Error::unsupported("this host does not support sandboxes"))
+    }
+
+    /// Takes the writable layer from a stopped container that is about to be removed, and keeps it as `name`.
+    /// Does nothing if the layer was already taken.
+    async fn keep_layer(&self, container: &str, name: &str) -> Result<()> {
+        let _ = (container, name);
+        Ok(())
+    }
+
+    /// Gives a container that has not started yet another writable layer, if that exists.
+    async fn inherit_layer(&self, container: &str, from: LayerSource<'_>) -> Result<()> {
+        let _ = (container, from);
+        Ok(())
+    }
+
+    /// The names of the kept layers.
+    async fn kept_layers(&self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    /// Removes a kept layer, and succeeds if it does not exist.
+    async fn remove_kept_layer(&self, name: &str) -> Result<()> {
+        let _ = name;
+        Ok(())
     }
 
     /// Connects to a TCP port from inside a sandbox. Fails with `Unavailable` if nothing is listening.

@@ -184,3 +184,12 @@ pub fn check_container_spec(spec: &ContainerSpec) -> Result<()> {
     }
     Ok(())
 }
+
+/// Where a new container's writable layer comes from. It must have been written on the same image.
+#[derive(Debug, Clone, Copy)]
+pub enum LayerSource<'a> {
+    /// A stopped container, which is left with an empty layer.
+    Container(&'a str),
+    /// A layer that [`crate::Sandboxes::keep_layer`] has kept.
+    Kept(&'a str),
+}

@@ -49,6 +49,10 @@ pub struct References {
     pub images: BTreeSet<String>,
     /// The subset of `images` used by pods scheduled to this node.
     pub scheduled_images: BTreeSet<String>,
+    /// The subset of `volumes` that the services of `compose stop` mount. On one host they would have containers.
+    pub stopped_volumes: BTreeSet<String>,
+    /// The task slots whose writable layers this node keeps for `compose start`.
+    pub layers: BTreeSet<String>,
 }
 
 impl References {

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use hyper::StatusCode;
-use orc_base::Result;
+use orc_base::{Error, Result};
 use orc_host::container::ContainerFilter;
+use orc_host::container::origin::COMPOSE_PROJECT;
+use orc_host::storage::in_use::ReferenceKind;
+use orc_host::swarm::LocalState;
 use orc_host::volume::Volume;
 use orc_notation::name_filter::NameFilter;
 
@@ -95,8 +98,22 @@ pub(crate) async fn create(mut call: Call) -> Result<Reply> {
 
 /// `DELETE /volumes/{}`
 pub(crate) async fn remove(call: Call) -> Result<Reply> {
-    call.host
-        .remove_volume(&call.name, call.query.flag("force"))
-        .await?;
+    let force = call.query.flag("force");
+    if !force && has_stopped_service(&call).await {
+        return Err(Error::conflict(format!(
+            "remove {}: volume is in use by a stopped service: run `orc down` first, or add `--force`",
+            call.name
+        )));
+    }
+    call.host.remove_volume(&call.name, force).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// A node must be able to remove a volume while it has no manager, so a failure counts as no.
+async fn has_stopped_service(call: &Call) -> bool {
+    let volume = call.host.inspect_volume(&call.name).await;
+    volume.is_ok_and(|volume| volume.labels.contains_key(COMPOSE_PROJECT))
+        && matches!(call.membership.state().await, Ok(LocalState::Active(_)))
+        && (call.host.references(ReferenceKind::Data).await)
+            .is_ok_and(|references| references.stopped_volumes.contains(&call.name))
 }

@@ -9,6 +9,7 @@ pub(crate) mod handle;
 pub(crate) mod health;
 mod identity;
 pub(crate) mod inspect;
+pub(crate) mod layer;
 pub(crate) mod lifecycle;
 pub(crate) mod log_changes;
 pub(crate) mod names;

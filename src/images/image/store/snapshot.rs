@@ -3,6 +3,7 @@
 //! ```text
 //! <directory>/<container id>/upper   the container's writable layer
 //! <directory>/<container id>/work    the overlayfs work directory
+//! <directory>/.kept-<name>           a snapshot that waits for the next container of a stopped task
 //! <directory>/.gone-*                pending deletion
 //! ```
 //!
@@ -11,9 +12,9 @@
 
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{CWD, Mode, OFlags, RenameFlags};
 
-use orc_base::{Context, Error, Id, Kind, Result, fs, id};
+use orc_base::{Context, Error, Id, Kind, Name, Result, fs, id};
 use orc_notation::digest::Digest;
 
 use crate::store::layers::Layers;
@@ -22,6 +23,7 @@ use orc_archive::linux::attributes::set_owner_and_mode;
 use orc_archive::linux::removal;
 
 const STAGING_PREFIX: &str = ".new-";
+const KEPT_PREFIX: &str = ".kept-";
 const TRASH_PREFIX: &str = ".gone-";
 
 /// The overlayfs directories of a container's root filesystem.
@@ -34,8 +36,9 @@ pub struct Snapshot {
     pub work: PathBuf,
 }
 
+/// The snapshots of all containers.
 #[derive(Debug, Clone)]
-pub(crate) struct Snapshots {
+pub struct Snapshots {
     directory: PathBuf,
 }
 
@@ -109,20 +112,69 @@ impl Snapshots {
     /// Removes a container's snapshot. Succeeds if it is already gone. The snapshot disappears atomically,
     /// and a deletion interrupted by a crash is finished at the next start.
     pub(crate) fn remove(&self, container: &Id) -> Result<()> {
+        self.discard(&self.directory.join(container.as_str()))
+            .context(|| {
+                format!(
+                    "remove the root filesystem of container {}",
+                    container.short()
+                )
+            })
+    }
+
+    fn discard(&self, path: &Path) -> Result<()> {
         let trash = self.unique_path(TRASH_PREFIX);
-        let path = self.directory.join(container.as_str());
-        let renamed = std::fs::rename(&path, &trash).map_err(Error::from);
-        match renamed {
-            Err(error) if error.kind() == Kind::NotFound => return Ok(()),
-            other => other,
+        match std::fs::rename(path, &trash).map_err(Error::from) {
+            Err(error) if error.kind() == Kind::NotFound => Ok(()),
+            renamed => renamed.and_then(|()| removal::remove_tree(&trash)),
         }
-        .and_then(|()| removal::remove_tree(&trash))
-        .context(|| {
-            format!(
-                "remove the root filesystem of container {}",
-                container.short()
-            )
-        })
+    }
+
+    /// Keeps the snapshot of `container`, if it still has one, as `name`.
+    pub fn keep(&self, container: &Id, name: &Name) -> Result<()> {
+        if self.contains(container) {
+            self.remove_kept(name)?;
+            std::fs::rename(
+                self.directory.join(container.as_str()),
+                self.kept_path(name),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the snapshot of `container` with the one that is kept as `name`, if there is one.
+    pub fn restore(&self, container: &Id, name: &Name) -> Result<()> {
+        self.exchange_with(container, &self.kept_path(name))?;
+        self.remove_kept(name)
+    }
+
+    /// Exchanges the snapshots of two containers, if `other` has one.
+    pub fn exchange(&self, container: &Id, other: &Id) -> Result<()> {
+        self.exchange_with(container, &self.directory.join(other.as_str()))
+    }
+
+    fn exchange_with(&self, container: &Id, other: &Path) -> Result<()> {
+        if other.is_dir() {
+            let own = self.directory.join(container.as_str());
+            rustix::fs::renameat_with(CWD, other, CWD, own, RenameFlags::EXCHANGE)?;
+        }
+        Ok(())
+    }
+
+    /// The names of the kept snapshots.
+    pub fn kept(&self) -> Result<Vec<String>> {
+        let paths = fs::list(&self.directory)?;
+        let names = paths.iter().filter_map(|path| path.file_name()?.to_str());
+        Ok(names
+            .filter_map(|name| Some(name.strip_prefix(KEPT_PREFIX)?.to_owned()))
+            .collect())
+    }
+
+    pub fn remove_kept(&self, name: &Name) -> Result<()> {
+        self.discard(&self.kept_path(name))
+    }
+
+    fn kept_path(&self, name: &Name) -> PathBuf {
+        self.directory.join(format!("{KEPT_PREFIX}{name}"))
     }
 
     /// The disk usage of a container's snapshot, or zero if it has none.
