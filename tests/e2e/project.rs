@@ -221,6 +221,9 @@ transcripts! {
     cluster_defaults: host;
     stopped_files: host, cluster;
     undone_restores: host;
+    hidden_faults: host, cluster;
+    source_recovery: host;
+    restored_paths: host, cluster;
     migrations: host;
     obstacles: cluster;
     mounts: host, cluster;

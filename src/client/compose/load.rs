@@ -442,10 +442,18 @@ pub fn project_name_from(options: &LoadOptions, files: &dyn Files) -> Result<Str
     discover::project_name(explicit, &location, &documents)
 }
 
-/// A project without services, for files that do not load, and whether its name is certain. A typo can hide a `name`.
+/// A project without services, for files that do not load, and whether its name is certain. A typo can hide a `name`,
+/// and one in `.env` a `COMPOSE_PROJECT_NAME`.
 pub fn outline(options: &LoadOptions) -> Result<(Project, bool)> {
     let mut reader = new_reader(options, &LocalFiles);
-    let location = discover::find(&discovery_options(options), &mut reader)?;
+    let mut without_env_file = options.clone();
+    without_env_file
+        .environment
+        .insert(discover::DISABLE_ENV_FILE.into(), "true".into());
+    let found = discover::find(&discovery_options(options), &mut reader);
+    let has_variables = found.is_ok();
+    let location =
+        found.or_else(|_| discover::find(&discovery_options(&without_env_file), &mut reader))?;
     let documents = parse_files(&mut reader, &location.files).unwrap_or_default();
     let explicit = options.project_name.as_deref();
     let is_certain = explicit.is_some()
@@ -453,12 +461,13 @@ pub fn outline(options: &LoadOptions) -> Result<(Project, bool)> {
             .variables
             .get("COMPOSE_PROJECT_NAME")
             .is_some_and(|name| !name.is_empty())
-        || documents
-            .iter()
-            .flatten()
-            .last()
-            .and_then(|last| last.get("name")?.text())
-            .is_some_and(|name| !name.contains('$'));
+        || has_variables
+            && documents
+                .iter()
+                .flatten()
+                .last()
+                .and_then(|last| last.get("name")?.text())
+                .is_some_and(|name| !name.contains('$'));
     let project = Project {
         name: discover::project_name(explicit, &location, &documents)?,
         working_dir: location.directory,

@@ -45,6 +45,18 @@ impl ProjectContext<'_> {
             .await
     }
 
+    /// Tells whether `change` could be planned, and shows no plan.
+    pub(crate) async fn rehearse(&self, change: Change) -> Result<Reply> {
+        let mut context = Self {
+            turn: None,
+            ..self.clone()
+        };
+        context.options.dry_run = true;
+        let mut screen = Screen::new(&context);
+        screen.hides_steps = true;
+        Submission::new(&context, change, screen).await?.run().await
+    }
+
     /// Like [`Self::submit`], but after Ctrl-C the daemon rolls back canaries and returns a project that was moving. A
     /// second Ctrl-C does not wait for that. If only the connection is lost, the job goes on.
     pub async fn submit_interruptible(&self, change: Change) -> Result<Reply, Failure> {

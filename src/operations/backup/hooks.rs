@@ -86,12 +86,19 @@ fn directory(daemon: &Daemon) -> PathBuf {
 pub(crate) struct Hooks {
     before: Vec<Call>,
     after: Pending,
+    /// Why the backup lacks what a `before` hook would have added.
+    skipped: Vec<Error>,
 }
 
 impl Hooks {
     pub(crate) fn find(scope: &Scope, containers: &[Container], reporter: &Reporter) -> Self {
-        let mut calls = Vec::new();
+        let (mut calls, mut skipped) = (Vec::new(), Vec::new());
         if let Scope::Project(project) = scope {
+            // The files of a project that is down need no dump, if the backup has all of them.
+            let is_at_rest = project.excluded_volumes.is_empty()
+                && !containers
+                    .iter()
+                    .any(|container| container.state.is_active());
             for hook in project
                 .hooks
                 .iter()
@@ -109,11 +116,16 @@ impl Hooks {
                     cluster: project.cluster,
                 }));
                 if calls.len() == count && !project.undeployed.contains(&hook.service) {
-                    reporter.warn(format!(
+                    let text = format!(
                         "service {} is not running, so its `{}` hook is skipped",
                         hook.service,
                         phase(hook)
-                    ));
+                    );
+                    if hook.after || is_at_rest {
+                        reporter.warn(text);
+                    } else {
+                        skipped.push(Error::conflict(text));
+                    }
                 }
             }
         }
@@ -121,6 +133,7 @@ impl Hooks {
         Self {
             before,
             after: Pending { calls },
+            skipped,
         }
     }
 
@@ -142,7 +155,7 @@ impl Hooks {
                 "the `after` hooks would not run after a restart: {error}"
             ));
         }
-        let mut failures = Vec::new();
+        let mut failures = self.skipped;
         for call in &self.before {
             failures.extend(call.run(daemon, reporter).await.err());
         }

@@ -11,9 +11,10 @@ use orc_compose::plan::{Down, Goal, Start, Stop, Up};
 use crate::context::ProjectContext;
 use crate::data::{inventory, journal};
 use crate::protection::settings::Protection;
-use crate::release::{secrets, up};
+use crate::release::{secrets, up, verdict};
 use crate::stack::deployment;
 use crate::{push, record};
+use orc_compose::record::judge::Trial;
 
 /// How often, a second apart, to try replacing data that a stopping task still uses.
 const INSTALL_ATTEMPTS: usize = 60;
@@ -26,21 +27,9 @@ pub(crate) async fn run(context: &ProjectContext<'_>, step: RestoreStep) -> Resu
     match step {
         RestoreStep::Admit { is_bare } => admit(context, is_bare).await,
         RestoreStep::PauseSource => push::pause(context, "backup restore").await,
+        RestoreStep::Remove => remove(deployed).await,
         RestoreStep::Clear { paths } => {
-            if deployed.target.has_workloads(deployed).await? {
-                if let Err(error) = Box::pin(secrets::adopt_live(deployed)).await {
-                    context.warn(&format!(
-                        "secrets that have changed since `up` are not kept: {error}"
-                    ));
-                }
-                let plan = deployed
-                    .plan(&Goal::Down(Down {
-                        remove_orphans: true,
-                        ..Down::default()
-                    }))
-                    .await?;
-                deployed.execute(&plan, "down").await?;
-            }
+            remove(deployed).await?;
             let paths = Vec::from_iter(
                 paths
                     .iter()
@@ -52,7 +41,12 @@ pub(crate) async fn run(context: &ProjectContext<'_>, step: RestoreStep) -> Resu
         }
         RestoreStep::Stop(services) => stop(deployed, services).await,
         RestoreStep::Swap(all) => {
-            for staged in all {
+            let secret_files = secrets::files(
+                &record::read_or_empty(context).await?,
+                &context.project.name,
+            );
+            for mut staged in all {
+                staged.destination.secret_files.clone_from(&secret_files);
                 let source = &staged.destination.source;
                 let installed = install(context, &staged).await;
                 job_failpoint("restore", "installed");
@@ -66,16 +60,7 @@ pub(crate) async fn run(context: &ProjectContext<'_>, step: RestoreStep) -> Resu
             }
             Ok(())
         }
-        RestoreStep::Resume(services) => deployed
-            .apply(
-                &Goal::Start(Start {
-                    services,
-                    ..Start::default()
-                }),
-                "start",
-            )
-            .await
-            .map(drop),
+        RestoreStep::Resume(services) => resume(deployed, services).await,
         RestoreStep::Start {
             up,
             release,
@@ -116,6 +101,42 @@ async fn admit(context: &ProjectContext<'_>, is_bare: bool) -> Result<()> {
         ..context.clone()
     })
     .await
+}
+
+async fn remove(context: &ProjectContext<'_>) -> Result<()> {
+    if !context.target.has_workloads(context).await? {
+        return Ok(());
+    }
+    if let Err(error) = Box::pin(secrets::adopt_live(context)).await {
+        context.warn(&format!(
+            "secrets that have changed since `up` are not kept: {error}"
+        ));
+    }
+    let down = Goal::Down(Down {
+        remove_orphans: true,
+        ..Down::default()
+    });
+    context.execute(&context.plan(&down).await?, "down").await
+}
+
+async fn resume(context: &ProjectContext<'_>, services: Vec<String>) -> Result<()> {
+    let start = Goal::Start(Start {
+        services: services.clone(),
+        ..Start::default()
+    });
+    context.apply(&start, "start").await?;
+    let Some(mut revision) = record::read_or_empty(context).await?.revisions.pop() else {
+        return Ok(());
+    };
+    let project = revision.definition(&context.project.name)?;
+    for (name, recorded) in &mut revision.services {
+        let service = project.service(name).filter(|_| services.contains(name));
+        recorded.trial = service
+            .and_then(|service| Trial::new(&project, service, (true, false), context.world.now()));
+    }
+    Box::pin(verdict::wait(context, &revision))
+        .await
+        .context(|| "the data is in place, but a service does not work")
 }
 
 /// A task on a lost node cannot be stopped, but its data is not used again.

@@ -205,6 +205,8 @@ pub enum RestoreStep {
         is_bare: bool,
     },
     PauseSource,
+    /// Removes the containers. Unlike `down`, it keeps the volumes that stand for the project's paths.
+    Remove,
     /// Removes the containers, and forgets where the data was. Of the absolute paths, only `paths` are replaced, each on
     /// its node.
     Clear {
@@ -213,7 +215,7 @@ pub enum RestoreStep {
     /// For a restore of some of the data.
     Stop(Vec<String>),
     Swap(Vec<Staged>),
-    /// The counterpart of [`Self::Stop`].
+    /// The counterpart of [`Self::Stop`]. Fails unless the services then work.
     Resume(Vec<String>),
     /// Without `release`, the request's project is deployed as by `up`.
     Start {

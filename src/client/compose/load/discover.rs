@@ -334,10 +334,12 @@ fn env_files(options: &DiscoveryOptions<'_>) -> Option<Vec<PathBuf>> {
     }
     let disabled = options
         .environment
-        .get("COMPOSE_DISABLE_ENV_FILE")
+        .get(DISABLE_ENV_FILE)
         .is_some_and(|value| matches!(value.to_ascii_lowercase().as_str(), "1" | "t" | "true"));
     disabled.then(Vec::new)
 }
+
+pub(super) const DISABLE_ENV_FILE: &str = "COMPOSE_DISABLE_ENV_FILE";
 
 fn without_spans(files: &[PathBuf]) -> Vec<(PathBuf, Span)> {
     files

@@ -209,11 +209,11 @@ impl Trial {
                 return match (exit.code, self.role) {
                     (0, Role::Server) => fails(Standing::Failed, "does not keep running"),
                     (0, _) => Standing::Proven.into(),
-                    // A job that `timeout` has ended has such a status too.
-                    (code, role)
+                    // A process that ends itself or is ended by `timeout` has such a status too, but no error.
+                    (code, _)
                         if NORMAL_EXITS.contains(&code)
                             && !exit.oom_killed
-                            && (role != Role::Job || exit.error.is_some()) =>
+                            && exit.error.is_some() =>
                     {
                         Standing::Stopped.into()
                     }
@@ -427,12 +427,23 @@ impl Record {
                     service.trial.is_some() && service.fingerprint.as_ref() == fingerprint
                 })
             };
+            let oldest_good = earlier.iter().find(|revision| revision.outcome.is_good());
+            let oldest_good = oldest_good.map(|revision| revision.number);
             for revision in earlier.iter_mut().filter(|revision| is_on_trial(revision)) {
-                // In another state, the fault may be that of another service. A port that is taken is none of the revision.
+                // The fault may be that of a service that has changed since. If none of those fails, an older revision
+                // is the safer one to return to. A port that is taken is no fault of the revision.
+                let has_own_fault = oldest_good < Some(revision.number)
+                    && services.iter().all(|(other, standing)| {
+                        let own = revision
+                            .services
+                            .get(other)
+                            .and_then(|own| own.fingerprint.as_ref());
+                        *standing > Standing::Failing || own == running.fingerprint(other)
+                    });
                 if *standing <= Standing::Failing
                     && runs_in_full
                     && revision.outcome.is_good()
-                    && latest.is_same_state(revision, running)
+                    && (has_own_fault || latest.is_same_state(revision, running))
                 {
                     revision.outcome = Outcome::Failed;
                 }

@@ -20,6 +20,8 @@ use crate::state::deployed::{Deployed, is_stopped, is_unhealthy, is_unreachable,
 use crate::state::observe::{Observed, label};
 use crate::state::{digest, labels, task_containers};
 
+/// Docker's error of a task whose process has failed.
+const NON_ZERO_EXIT: &str = "task: non-zero exit";
 /// The exit codes of a container that has completed or was stopped.
 pub const NORMAL_EXITS: [i32; 3] = [0, 128 + 9, 128 + 15];
 const FINGERPRINT_DIGITS: usize = 16;
@@ -289,6 +291,13 @@ fn replica_of(deployed: &Deployed, service: &Service, task: &Task) -> Container 
     let status = match task.state {
         TaskState::Pending => {
             container.state = State::Created { exit: None };
+            None
+        }
+        // As on a host, an error is something other than the process's own status.
+        TaskState::Failed if task.error.starts_with(NON_ZERO_EXIT) => {
+            if let State::Exited { exit } = &mut container.state {
+                exit.error = None;
+            }
             None
         }
         TaskState::Starting if is_unhealthy(task) => Some(HealthStatus::Unhealthy),

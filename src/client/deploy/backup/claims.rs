@@ -398,6 +398,7 @@ pub(super) fn destination(source: Source) -> Destination {
         replace: false,
         keep_as: None,
         preserved: Vec::new(),
+        secret_files: Vec::new(),
     }
 }
 

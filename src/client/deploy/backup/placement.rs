@@ -281,6 +281,7 @@ impl<'a> Planner<'a> {
                     replace: self.request.force,
                     keep_as: None,
                     preserved: Vec::new(),
+                    secret_files: Vec::new(),
                 });
             }
             ItemKind::HostPath { path, is_file } => {
@@ -292,6 +293,7 @@ impl<'a> Planner<'a> {
                     replace: self.request.force,
                     keep_as: None,
                     preserved: Vec::new(),
+                    secret_files: Vec::new(),
                 });
             }
             ItemKind::ProjectPath {
@@ -340,6 +342,7 @@ impl<'a> Planner<'a> {
             anonymous: false,
             keep_as: None,
             preserved: Vec::new(),
+            secret_files: Vec::new(),
         })
     }
 

@@ -530,6 +530,7 @@ impl Restore {
             wait: self.verifies_within.is_some(),
             wait_timeout: self.verifies_within,
             awaits_verdict: self.journal.is_some(),
+            is_restore: self.is_temporary(),
             ..Up::default()
         };
         if self.own.is_some() {
@@ -673,6 +674,7 @@ pub async fn extract(
         replace: false,
         keep_as: None,
         preserved: Vec::new(),
+        secret_files: Vec::new(),
     };
     connection
         .backups()

@@ -2,8 +2,9 @@
 
 use orc_base::Kind;
 use orc_base::{Context, Error, Result};
+use orc_compose::job::reply::Reply;
 use orc_compose::job::request::{Change, JournalStep, Replay, RestoreStep, Staged};
-use orc_compose::plan::{Down, Up};
+use orc_compose::plan::Up;
 use orc_compose::record::Location;
 use orc_compose::record::Revision;
 use orc_compose::record::data::DataSource;
@@ -15,7 +16,6 @@ use orc_host::swarm::volumes::VolumeState;
 use orc_host::volume::aside::Aside;
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_terminal::out;
-use orc_terminal::progress::Mode;
 
 use crate::backup::series::{self, RestoreJournal};
 use crate::backup::session::follow;
@@ -126,10 +126,29 @@ pub async fn is_unfinished(context: &ProjectContext<'_>) -> Result<bool> {
 
 /// `context` has only the project's name. What services have written since the restore is kept in its turn.
 pub async fn run(context: &ProjectContext<'_>) -> Result<()> {
-    let (context, subject) = (
-        &context.keeping_lock(),
-        Scope::project_subject(&context.project.name),
-    );
+    let waiting = Up {
+        wait: true,
+        ..Up::default()
+    };
+    let Some((number, reply)) = swap_back(&context.keeping_lock(), &waiting).await? else {
+        return Ok(());
+    };
+    // A source deploys its own revisions, and needs the lock for that.
+    let replayed =
+        async { commands::finish_replay(context, Replay::Undo(number), &waiting, reply?).await };
+    replayed
+        .await
+        .context(|| format!("the data is back in place, but revision {number} is not"))?;
+    let forget = Change::Journal(JournalStep::Inherit(Default::default()));
+    context.submit(forget).await.map(drop)
+}
+
+/// Returns the revision that ran on the data, and how its replay went. `None` after a restore of some of the data.
+async fn swap_back(
+    context: &ProjectContext<'_>,
+    waiting: &Up,
+) -> Result<Option<(u64, Result<Reply>)>> {
+    let subject = Scope::project_subject(&context.project.name);
     let (connection, submit) = (context.connection, async |change| {
         context.submit(change).await.map(drop)
     });
@@ -145,19 +164,9 @@ pub async fn run(context: &ProjectContext<'_>) -> Result<()> {
             "{subject} has no restore that kept the data it replaced"
         ))
     })?;
-    let waiting = Up {
-        wait: true,
-        ..Up::default()
-    };
     if let Some(number) = restored.revision.filter(|_| !context.options.dry_run) {
-        let mut trial = ProjectContext {
-            turn: None,
-            ..context.clone()
-        };
-        (trial.options.dry_run, trial.options.progress) = (true, Mode::Quiet);
-        let (planned, _) =
-            out::collect_notes(trial.submit(Change::Replay(Replay::Undo(number), waiting.clone())))
-                .await;
+        let replay = Change::Replay(Replay::Undo(number), waiting.clone());
+        let (planned, _) = out::collect_notes(context.rehearse(replay)).await;
         // Anything else may be due to the data that is in place now.
         if let Err(error) = planned
             && error.kind() == Kind::NotFound
@@ -253,11 +262,7 @@ pub async fn run(context: &ProjectContext<'_>) -> Result<()> {
     submit(Change::Journal(JournalStep::Begin(Entry::Restore(pending)))).await?;
     let swapped = async {
         if restored.revision.is_some() {
-            submit(Change::Discard(Down {
-                remove_orphans: true,
-                ..Down::default()
-            }))
-            .await?;
+            submit(Change::Restore(RestoreStep::Remove)).await?;
             submit(Change::Journal(JournalStep::Inherit(
                 serde_json::from_value(restored.replicas.clone())?,
             )))
@@ -279,14 +284,12 @@ pub async fn run(context: &ProjectContext<'_>) -> Result<()> {
         });
     })
     .await?;
-    match restored.revision {
-        Some(number) => {
-            let replayed = commands::replay(context, Replay::Undo(number), waiting).await;
-            replayed
-                .context(|| format!("the data is back in place, but revision {number} is not"))?;
-            submit(Change::Journal(JournalStep::Inherit(Default::default()))).await
-        }
-        None if services.is_empty() => Ok(()),
-        None => submit(Change::Restore(RestoreStep::Resume(services))).await,
+    if let Some(number) = restored.revision {
+        let replay = Change::Replay(Replay::Undo(number), waiting.clone());
+        return Ok(Some((number, context.submit(replay).await)));
     }
+    if !services.is_empty() {
+        submit(Change::Restore(RestoreStep::Resume(services))).await?;
+    }
+    Ok(None)
 }

@@ -183,6 +183,7 @@ async fn install(
         replace: true,
         keep_as,
         preserved: Vec::new(),
+        secret_files: Vec::new(),
     };
     snapshots.install_replica(&replica, &destination).await
 }

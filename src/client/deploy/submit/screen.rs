@@ -68,6 +68,7 @@ impl<'a> Screen<'a> {
         match event {
             Event::Warning(text) => self.say(Message::Warning(text)),
             Event::Notice(notice) => self.say(Message::Notice(notice)),
+            Event::PlanBegan { .. } if self.options.dry_run && self.hides_steps => {}
             Event::PlanBegan { verb, outline } if self.options.dry_run => {
                 dry_run::show(&*self.host, self.options, &outline, &verb).await?;
             }

@@ -111,6 +111,9 @@ pub struct Destination {
     /// For a directory on the host: the names in it that stay as they are. The replica's get [`UNUSED_EXTENSION`].
     #[serde(default)]
     pub preserved: Vec<String>,
+    /// The project's secret files, by absolute path. Those that both the old and the new data have keep their content.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secret_files: Vec<PathBuf>,
 }
 
 /// A change to a node's standby copy of a volume. Each complete version of the copy is a generation.

@@ -76,6 +76,16 @@ pub(crate) fn install(core: &Arc<Core>, data: &Path, destination: &Destination) 
         copy(data, &staging).inspect_err(|_| drop(fs::remove_dir_all(&staging)))?;
     }
     let (root, disk) = (Root::open(&directory)?, File::open(&directory)?);
+    for path in destination.secret_files.iter().filter(|_| file.is_none()) {
+        if let Ok(relative) = path
+            .canonicalize()
+            .unwrap_or_default()
+            .strip_prefix(&directory)
+        {
+            keep_content(&root, &Root::open(&staging)?, relative)
+                .context(|| format!("keep the current {}", path.display()))?;
+        }
+    }
     rustix::fs::syncfs(&disk)?;
     failpoint("restore", "staged");
     let is_preserved = |path: &PathBuf| {
@@ -107,6 +117,24 @@ pub(crate) fn install(core: &Arc<Core>, data: &Path, destination: &Destination) 
     }
     fs::remove_dir_all(&staging)?;
     Ok(rustix::fs::syncfs(&disk)?)
+}
+
+/// Otherwise the next `up` would deploy the password of the backup, which may have been revoked.
+fn keep_content(old: &Root, new: &Root, path: &Path) -> Result<()> {
+    let open = |root: &Root| {
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK;
+        let file = File::from(root.open_at(path, flags, Mode::empty()).ok()?);
+        Some((file.metadata().ok().filter(|found| found.is_file())?, file))
+    };
+    let (Some((metadata, mut from)), Some(_)) = (open(old), open(new)) else {
+        return Ok(());
+    };
+    new.remove_all(path)?;
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
+    let mut to = File::from(new.open_at(path, flags, Mode::RUSR)?);
+    std::io::copy(&mut from, &mut to)?;
+    os::set_owner_if_root(&to, os::owner(&metadata))?;
+    Ok(to.set_permissions(metadata.permissions())?)
 }
 
 /// Creates the destination's directory, and returns its canonical path and the name of a single file.

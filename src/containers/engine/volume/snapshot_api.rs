@@ -184,10 +184,12 @@ impl Snapshots for Engine {
             let (volume, _) =
                 blocking(move || core.volumes.create(&spec, anonymous, core.now())).await?;
             self.core.emit_volume("create", name, &volume.driver);
-            if volume.driver == LOCAL {
-                // The directory of a bind volume does not exist on a new host.
-                fs::create_dir_all(volume.mountpoint.as_ref(), 0o755)?;
-            }
+        }
+        if let Ok(volume) = core.volumes.get(name)
+            && volume.driver == LOCAL
+        {
+            // The directory of a bind volume may be what was lost.
+            fs::create_dir_all(volume.mountpoint.as_ref(), 0o755)?;
         }
         if can_swap {
             if let Some(kept) = destination.keep_as.clone().filter(|_| replace) {

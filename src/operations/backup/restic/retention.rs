@@ -49,12 +49,15 @@ pub(super) fn expired(
     // Data that was removed or created anew must not push its own backups out.
     let mut by_age = Vec::from_iter(counted());
     by_age.sort_by_key(|backup| backup.time);
-    let last = BTreeMap::from_iter(
-        by_age
+    for counts_partial in [true, false] {
+        let backups = by_age
             .iter()
-            .flat_map(|backup| backup.identities.iter().map(|item| (item, &backup.id))),
-    );
-    kept.extend(last.into_values().cloned());
+            .filter(|backup| counts_partial || !backup.is_partial);
+        let last = BTreeMap::from_iter(
+            backups.flat_map(|backup| backup.identities.iter().map(|item| (item, &backup.id))),
+        );
+        kept.extend(last.into_values().cloned());
+    }
     let has_periods = Keep { last: 0, ..keep } != Keep::default();
     let is_recent = |backup: &Backup| {
         let age = now.since(backup.time);
@@ -142,6 +145,7 @@ mod tests {
             ("", "exact", "2 1 0", ""),
             ("last=2", "scheduled", "5A 4A 3B 2B 1B 0B", "5A 3B 2B"),
             ("last=1", "exact", "3A 2A 1 0p", "3A"),
+            ("last=1", "exact", "4A 3A 2Ap 1Ap 0B", "4A 2Ap"),
         ] {
             let all = Vec::from_iter(backups.split(' ').map(|id| {
                 Backup {

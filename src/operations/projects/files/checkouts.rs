@@ -17,11 +17,13 @@ pub(super) fn is_chosen(server: &ServerState, project: &Project, up: &Up) -> boo
 }
 
 /// Returns `root` or `previous`, and a warning if one of the two is left out. A local change replaces what `is_config`.
+/// `deployed` is the identity that `previous` had when its services started.
 pub(super) async fn choose(
     server: &ServerState,
     project: &Project,
     up: &Up,
     (root, previous): (&Path, PathBuf),
+    deployed: Option<(u64, u64)>,
     is_config: bool,
 ) -> Result<(PathBuf, Option<String>)> {
     let (name, old) = (with_location(project, root), previous.display());
@@ -33,13 +35,24 @@ pub(super) async fn choose(
     if up.is_restore && before.kind != PathKind::Missing {
         return Ok((previous, None));
     }
-    let warning = match before.kind {
+    // A container that restarts after its directory has moved creates an empty one.
+    let is_moved =
+        before.kind == PathKind::Empty && deployed.is_some_and(|known| known != before.identity);
+    let kind = if is_moved {
+        PathKind::Missing
+    } else {
+        before.kind
+    };
+    // A rollback's directory may have an older copy.
+    let may_be_renamed = !up.rollback || deployed.is_none_or(|known| known == now.identity);
+    let warning = match kind {
         _ if before.kind.has_content() && before.identity == now.identity => None,
         PathKind::Empty | PathKind::Special => None,
         // The project's directory was renamed.
         PathKind::Missing
             if is_config
-                || now.kind.has_content()
+                || may_be_renamed
+                    && now.kind.has_content()
                     && (!server.is_local || project.paths.stat(root).has_visible_files) =>
         {
             None
@@ -47,7 +60,7 @@ pub(super) async fn choose(
         PathKind::Missing
             if is_users_choice
                 || up.allow_empty_volumes
-                || server.is_local && project.paths.exists(root) =>
+                || may_be_renamed && server.is_local && project.paths.exists(root) =>
         {
             Some(format!("{name} was {old}, which no longer exists"))
         }

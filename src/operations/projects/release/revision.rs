@@ -143,13 +143,15 @@ impl RecordedState {
             .take()
             .filter(|last| last.protected)
             .or(environment.clone());
-        // Only a source can replay its revisions, which it knows by their directory.
-        self.record.keeps_latest = !is_in_checkout(&intent.working_dir)
-            && self
-                .record
-                .revisions
-                .last()
-                .is_some_and(|latest| is_in_checkout(&latest.working_dir));
+        // Only a source can replay its revisions, which it knows by their directory. An undo needs the one before the
+        // restore.
+        self.record.keeps_latest = up.is_restore
+            || !is_in_checkout(&intent.working_dir)
+                && self
+                    .record
+                    .revisions
+                    .last()
+                    .is_some_and(|latest| is_in_checkout(&latest.working_dir));
         let (before, earlier) = (
             self.running.clone(),
             up.awaits_verdict.then(|| self.clone()),

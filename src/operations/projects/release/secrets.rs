@@ -3,6 +3,7 @@
 use crate::release::state::RecordedState;
 use orc_compose::model::paths::Paths;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use orc_base::{Id, Result};
 use orc_compose::job::notice::Report;
@@ -241,6 +242,23 @@ pub(crate) async fn adopt_live(context: &ProjectContext<'_>) -> Result<()> {
         state.secrets.insert(new, live);
     }
     state.try_save(context).await
+}
+
+/// The files that the project's revisions read their secrets from.
+pub(crate) fn files(record: &Record, name: &str) -> Vec<PathBuf> {
+    let own = record
+        .revisions
+        .iter()
+        .filter(|revision| revision.author.is_none());
+    let files = own
+        .filter_map(|revision| revision.definition(name).ok())
+        .flat_map(|project| {
+            project
+                .secrets
+                .into_values()
+                .filter_map(|secret| secret.file)
+        });
+    Vec::from_iter(BTreeSet::from_iter(files))
 }
 
 /// Gives `revision` the newest value of each of its secrets.

@@ -52,7 +52,7 @@ async fn running(context: &ProjectContext<'_>) -> Result<Running> {
 }
 
 /// Fails unless the services that `revision` has on trial work.
-pub(super) async fn wait(context: &ProjectContext<'_>, revision: &Revision) -> Result<()> {
+pub(crate) async fn wait(context: &ProjectContext<'_>, revision: &Revision) -> Result<()> {
     let Some(since) = revision.on_trial_since() else {
         return Ok(());
     };

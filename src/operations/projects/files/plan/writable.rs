@@ -189,11 +189,13 @@ impl Planner<'_> {
             mount.source == DataSource::Path(previous.clone()) && !mount.service.is_empty()
         });
         let is_config = self.is_versioned(root) && (self.server.is_local || bind.is_none());
+        let deployed = self.data.directories.get(&previous).copied();
         let (chosen, warning) = checkouts::choose(
             self.server,
             self.project,
             self.up,
             (root, previous),
+            deployed,
             is_config,
         )
         .await?;
