@@ -51,7 +51,7 @@ const INCOMPLETE: &str =
 const MARKER_FILE: &str = ".orc-clone";
 
 pub struct Restore {
-    /// The project directory, which need not exist. See [`Self::is_temporary`].
+    /// The project directory, which need not exist.
     pub directory: PathBuf,
     /// The Compose files that the project counts as deployed from, if not the one that this writes.
     pub files: Vec<PathBuf>,
