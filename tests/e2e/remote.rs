@@ -72,13 +72,17 @@ fn a_published_project_runs_in_an_empty_directory() {
         let line = format!("GREETING=mine orc compose -f oci://{name} {args} </dev/null");
         lab.sh(&user, &line)
     };
-    for args in ["up -d", "create", "scale a=2", "run --rm a true"] {
+    for args in ["up -d", "create", "run --rm a true"] {
         let error = greet(args).expect_failure();
         assert!(
             error.contains("the values of the variables GREETING") && error.contains("`up -y`"),
             "{args}: {error}"
         );
     }
+    // `scale` adds replicas of the revision, and so exposes nothing.
+    greet("scale a=2").ok();
+    let env = run("exec -T --index 2 a env").ok();
+    assert!(env.contains("GREETING=hello"), "{env}");
     assert!(
         greet("--dry-run up -d").code == 0,
         "a dry run should need no confirmation"
