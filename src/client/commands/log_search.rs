@@ -2,7 +2,7 @@
 
 use futures_util::TryStreamExt as _;
 use orc_base::{Error, Result};
-use orc_host::stream::Stream;
+use orc_host::stream::{Output, Stream};
 use orc_host::telemetry::LogEvent;
 use orc_terminal::prefix::Prefixes;
 use orc_terminal::{escape, out};
@@ -13,7 +13,8 @@ pub async fn print(
     mut prefixes: Prefixes,
     missing: Option<Error>,
 ) -> Result<()> {
-    while let Some(event) = events.try_next().await? {
+    let mut batch = out::Batch::default();
+    while let Some(event) = batch.wait(events.try_next()).await? {
         match (event, &missing) {
             (LogEvent::Line { node, source, line }, _) => {
                 let name = if node.is_empty() {
@@ -23,9 +24,16 @@ pub async fn print(
                 };
                 // Escaped, because the output of many containers is interleaved: a line must not move the
                 // cursor or spoof another source.
-                out::bytes(&prefixes.line(&name, line.time, escape::text(&line.text).as_bytes()));
+                let text = escape::text(&line.text);
+                batch.write(
+                    Output::Stdout,
+                    &prefixes.line(&name, line.time, text.as_bytes()),
+                );
             }
-            (LogEvent::Warning { message }, _) => out::warning(&message),
+            (LogEvent::Warning { message }, _) => {
+                batch.flush();
+                out::warning(&message);
+            }
             (LogEvent::CaughtUp { containers: 0 }, Some(error)) => return Err(error.clone()),
             (LogEvent::CaughtUp { .. }, _) => {}
         }

@@ -159,6 +159,51 @@ pub fn stream(output: Output, data: &[u8]) {
     }
 }
 
+/// Joins the lines of a log into few writes. What is held is written before any wait, and when this is dropped.
+#[derive(Default)]
+pub struct Batch {
+    output: Option<Output>,
+    bytes: Vec<u8>,
+}
+
+impl Batch {
+    const MAX_BYTES: usize = 64 << 10;
+
+    pub fn write(&mut self, output: Output, data: &[u8]) {
+        if self.output != Some(output) || self.bytes.len() >= Self::MAX_BYTES {
+            self.flush();
+        }
+        self.output = Some(output);
+        self.bytes.extend_from_slice(data);
+    }
+
+    /// Awaits `future`, and flushes if it is not ready.
+    pub async fn wait<T>(&mut self, future: impl Future<Output = T>) -> T {
+        let mut future = std::pin::pin!(future);
+        std::future::poll_fn(|context| {
+            let result = future.as_mut().poll(context);
+            if result.is_pending() {
+                self.flush();
+            }
+            result
+        })
+        .await
+    }
+
+    pub fn flush(&mut self) {
+        if let Some(output) = self.output.take() {
+            stream(output, &self.bytes);
+            self.bytes.clear();
+        }
+    }
+}
+
+impl Drop for Batch {
+    fn drop(&mut self) {
+        self.flush();
+    }
+}
+
 /// Restores the terminal, flushes stdout and exits.
 pub fn exit(code: i32) -> ! {
     terminal::restore();

@@ -157,6 +157,35 @@ mod tests {
     }
 
     #[test]
+    fn tails_one_stream_up_to_a_time() {
+        let dir = tempfile::tempdir().unwrap();
+        // Three files, each of several blocks.
+        let spec = spec(&dir, 200_000);
+        let mut writer = LogWriter::open(&spec).unwrap();
+        for number in 0..20_000 {
+            let stream = [Stream::Stdout, Stream::Stderr][usize::from(number % 1000 == 0)];
+            let (time, line) = (Time::from_nanos(number), format!("{number}\n"));
+            writer.write(stream, time, line.as_bytes()).unwrap();
+        }
+        let first = |lines, stream, until: Option<i64>| {
+            let reader = LogReader::tail_of(&spec.path, lines, stream, until.map(Time::from_nanos));
+            read(&mut reader.unwrap())
+                .lines()
+                .next()
+                .unwrap()
+                .to_owned()
+        };
+        assert_eq!(first(15_000, None, None), "5000");
+        for until in (10..20_000).step_by(997) {
+            assert_eq!(first(3, None, Some(until)), (until - 2).to_string());
+        }
+        assert_eq!(first(3, None, Some(-1)), "0");
+        // It starts after the last line that is not wanted.
+        assert_eq!(first(2, Some(Stream::Stderr), None), "17001");
+        assert_eq!(first(1, Some(Stream::Stderr), Some(5500)), "4001");
+    }
+
+    #[test]
     fn a_torn_tail_is_ignored_and_then_removed() {
         let dir = tempfile::tempdir().unwrap();
         let spec = spec(&dir, 1 << 20);

@@ -132,14 +132,15 @@ impl Logs {
 /// Prints the logs of one container, each line to the stream that it was written to.
 async fn show(host: &dyn Host, name: &str, flags: &LogFlags, details: &str, now: Time) -> Outcome {
     let mut lines = host.logs(name, &flags.options(now)?).await?;
-    while let Some(line) = lines.next().await {
+    let mut batch = out::Batch::default();
+    while let Some(line) = batch.wait(lines.next()).await {
         let line = line?;
         let stamp = flags
             .timestamps
             .then(|| format!("{} ", prefix::timestamp(line.time)));
         let stamp = stamp.unwrap_or_default();
         let bytes = [stamp.as_bytes(), details.as_bytes(), &line.bytes].concat();
-        out::stream(line.output, &bytes);
+        batch.write(line.output, &bytes);
     }
     Ok(OK)
 }

@@ -65,11 +65,12 @@ impl Logs {
                 _ => 0,
             },
         };
-        while let Some(line) = lines.next().await {
+        let mut batch = out::Batch::default();
+        while let Some(line) = batch.wait(lines.next()).await {
             let line = line?;
             let mut bytes = self.prefix(&context, &line).into_bytes();
             bytes.extend(&line.line.bytes);
-            out::stream(line.line.output, &bytes);
+            batch.write(line.line.output, &bytes);
         }
         Ok(OK)
     }

@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use orc_base::{Kind, Result, Time};
 use orc_compose::state::names;
 use orc_host::container::ContainerFilter;
-use orc_host::stream::{LogLine, LogOptions, Stream};
+use orc_host::stream::{LogLine, LogOptions, Output, Stream};
 use orc_terminal::out;
 use orc_terminal::prefix::Prefixes;
 
@@ -91,11 +91,12 @@ async fn merge(mut logs: Vec<Log>, prefixes: &mut Prefixes) -> Result<()> {
             next.insert((line.time, index), line);
         }
     }
+    let mut batch = out::Batch::default();
     while let Some(((_, index), line)) = next.pop_first() {
         let log = &mut logs[index];
         let bytes = prefixes.line(&log.name, line.time, &line.bytes);
-        out::bytes(&bytes);
-        if let Some(line) = log.lines.next().await {
+        batch.write(Output::Stdout, &bytes);
+        if let Some(line) = batch.wait(log.lines.next()).await {
             let line = line?;
             next.insert((line.time, index), line);
         }

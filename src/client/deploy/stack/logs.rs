@@ -7,7 +7,7 @@ use futures_util::stream::SelectAll;
 use orc_base::Result;
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::{names, task_containers};
-use orc_host::stream::LogOptions;
+use orc_host::stream::{LogOptions, Output};
 use orc_host::swarm::LogTarget;
 use orc_terminal::out;
 use orc_terminal::prefix::Prefixes;
@@ -45,7 +45,8 @@ pub(crate) async fn show(
             streams.push(lines.map_ok(move |line| (key, line)));
         }
     }
-    while let Some((key, entry)) = streams.try_next().await? {
+    let mut batch = out::Batch::default();
+    while let Some((key, entry)) = batch.wait(streams.try_next()).await? {
         if !replicas.contains_key(&entry.task) {
             replicas.extend(replicas_by_task(
                 &context.deployed().await.unwrap_or_default(),
@@ -57,7 +58,10 @@ pub(crate) async fn show(
             .or_insert_with(|| (key.to_owned(), 0));
         if index.is_none_or(|index| index == *number) {
             prefixes.add(name);
-            out::bytes(&prefixes.line(name, entry.line.time, &entry.line.bytes));
+            batch.write(
+                Output::Stdout,
+                &prefixes.line(name, entry.line.time, &entry.line.bytes),
+            );
         }
     }
     Ok(())

@@ -14,6 +14,8 @@ use crate::server::reply::{self, Reply};
 use crate::server::websocket;
 use crate::stream::{self, CHECKED, MULTIPLEXED, RAW};
 
+const MAX_LINES_PER_CHUNK: usize = 256;
+
 /// `GET /containers/{}/logs`
 pub(crate) async fn logs(call: Call) -> Result<Reply> {
     let container = call.host.inspect_container(&call.name).await?;
@@ -56,12 +58,27 @@ pub(crate) fn log_options(call: &Call) -> Result<LogOptions> {
 }
 
 fn encode_lines(lines: Stream<LogLine>, framed: bool, timestamps: bool) -> Stream<Bytes> {
-    Box::pin(lines.map(move |line| match (line, framed) {
-        (Ok(line), true) => Ok(stream::line(&line, timestamps)),
-        (Ok(line), false) => Ok(stream::raw_line(&line, timestamps)),
-        (Err(error), true) => Ok(stream::error_frame(&error)),
-        (Err(error), false) => Err(error),
-    }))
+    // Each item is a chunk of the response, which costs both sides a system call.
+    Box::pin(
+        lines
+            .ready_chunks(MAX_LINES_PER_CHUNK)
+            .flat_map(move |lines| {
+                let (mut chunk, mut failure) = (Vec::new(), None);
+                for line in lines {
+                    match (line, framed) {
+                        (Ok(line), true) => {
+                            chunk.extend_from_slice(&stream::line(&line, timestamps));
+                        }
+                        (Ok(line), false) => {
+                            chunk.extend_from_slice(&stream::raw_line(&line, timestamps));
+                        }
+                        (Err(error), true) => chunk.extend_from_slice(&stream::error_frame(&error)),
+                        (Err(error), false) => failure = Some(Err(error)),
+                    }
+                }
+                streams::iter([Some(Ok(chunk.into())), failure].into_iter().flatten())
+            }),
+    )
 }
 
 fn time_parameter(call: &Call, name: &str) -> Result<Option<orc_base::Time>> {

@@ -63,6 +63,15 @@ impl LineAssembler {
         lines
     }
 
+    /// When the oldest line without a newline began.
+    pub(crate) fn unfinished_since(&self) -> Option<Time> {
+        let lines = [&self.stdout, &self.stderr].into_iter();
+        lines
+            .filter(|line| !line.bytes.is_empty())
+            .map(|line| line.time)
+            .min()
+    }
+
     fn partial_line(&mut self, output: Output) -> &mut PartialLine {
         match output {
             Output::Stdout => &mut self.stdout,

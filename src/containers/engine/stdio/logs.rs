@@ -16,7 +16,7 @@ use crate::stdio::lines::{self, LineAssembler};
 use crate::stdio::log_config;
 use crate::stdio::output::RunOutput;
 
-/// Extra lines to read for `tail`, because a line that is still being written may have begun before later
+/// Extra lines to read for `tail` and `since`, because a line that is still being written may have begun before later
 /// lines of the other stream.
 const CONTEXT_LINES: usize = 64;
 /// The line that stands for missing output.
@@ -72,15 +72,17 @@ async fn reader(
     options: &LogOptions,
 ) -> Result<LogReader> {
     let path = core.store.log_path(container.id());
-    // Seeking to the tail is valid only if no filter drops lines.
-    let unfiltered = options.since.is_none() && options.until.is_none() && options.only.is_none();
-    match options.tail {
-        Some(lines) if unfiltered => {
-            let lines = lines.saturating_add(CONTEXT_LINES);
-            blocking(move || LogReader::tail(&path, lines)).await
-        }
-        _ => Ok(LogReader::from_start(&path)),
-    }
+    let (lines, only, until) = match (options.tail, options.since) {
+        (Some(lines), _) => (lines, options.only, options.until),
+        (None, Some(since)) => (
+            0,
+            None,
+            Some(Time::from_nanos(since.nanos().saturating_sub(1))),
+        ),
+        (None, None) => return Ok(LogReader::from_start(&path)),
+    };
+    blocking(move || LogReader::tail_of(&path, lines.saturating_add(CONTEXT_LINES), only, until))
+        .await
 }
 
 enum Source {
@@ -101,7 +103,7 @@ impl LineStream {
             if let Some(line) = self.lines.ready.pop_front() {
                 return Ok(Some((line, self)));
             }
-            let Some(source) = &mut self.source else {
+            let Some(source) = self.source.as_mut().filter(|_| !self.lines.is_complete()) else {
                 return Ok(None);
             };
             // Reading a file never yields by itself.
@@ -143,7 +145,9 @@ impl Lines {
     /// Reads to the end of the log and keeps the last `limit` matching lines.
     fn keep_last(&mut self, follower: &mut Follower, limit: usize) -> Result<()> {
         let mut tail = lines::Tail::new(Some(limit));
-        while let Some(entry) = read_entry(&mut follower.reader)? {
+        while !self.is_complete()
+            && let Some(entry) = read_entry(&mut follower.reader)?
+        {
             self.push(entry);
             self.ready.drain(..).for_each(|line| tail.push(line));
         }
@@ -153,6 +157,12 @@ impl Lines {
         }
         self.ready = tail.into_lines();
         Ok(())
+    }
+
+    /// Whether all lines that began up to `until` have been read. Records are in the order of time.
+    fn is_complete(&self) -> bool {
+        let began = self.assembler.unfinished_since().unwrap_or(self.last_at);
+        self.options.until.is_some_and(|until| began > until)
     }
 
     fn push(&mut self, entry: Entry) {

@@ -26,6 +26,7 @@ const HEADER_BYTES: usize = 13;
 pub(super) const FRAMING_BYTES: usize = HEADER_BYTES + 4;
 /// Far more than the shim reads at once.
 pub(super) const MAX_DATA_BYTES: usize = 1 << 20;
+pub(super) const READ_BYTES: usize = 64 << 10;
 /// Maximum number of files per log, which bounds the search for rotated files.
 pub const MAX_FILES: u32 = 100_000;
 
@@ -104,7 +105,7 @@ fn split_header(header: &[u8; HEADER_BYTES]) -> (usize, u8, i64) {
 
 /// Returns the record that ends at offset `end` and its start offset, or `None` if no valid record ends
 /// there.
-pub(super) fn record_before(file: &File, end: u64) -> Result<Option<(Record, u64)>> {
+fn record_before(file: &File, end: u64) -> Result<Option<(Record, u64)>> {
     let Some(trailer_offset) = end.checked_sub(4) else {
         return Ok(None);
     };
@@ -121,6 +122,65 @@ pub(super) fn record_before(file: &File, end: u64) -> Result<Option<(Record, u64
         Parsed::Complete { record, .. } => Ok(Some((record, start))),
         Parsed::Partial | Parsed::Corrupt => Ok(None),
     }
+}
+
+/// Reads the records of a file from its end, in large blocks.
+pub(super) struct Backwards<'f> {
+    file: &'f File,
+    /// The file offset at which `buffer` starts. It ends with the next record.
+    position: u64,
+    buffer: Vec<u8>,
+}
+
+impl<'f> Backwards<'f> {
+    pub(super) fn new(file: &'f File) -> Result<Self> {
+        Ok(Self {
+            file,
+            position: valid_length(file)?,
+            buffer: Vec::new(),
+        })
+    }
+
+    /// The previous record and its offset. `None` at the start of the file, and at a corrupt record.
+    pub(super) fn previous(&mut self) -> Result<Option<(Record, u64)>> {
+        self.fill(FRAMING_BYTES)?;
+        let length = self
+            .buffer
+            .last_chunk()
+            .map(|trailer| u32::from_le_bytes(*trailer) as usize);
+        let Some(length) = length.filter(|length| *length <= MAX_DATA_BYTES) else {
+            return Ok(None);
+        };
+        self.fill(length + FRAMING_BYTES)?;
+        let Some(start) = self.buffer.len().checked_sub(length + FRAMING_BYTES) else {
+            return Ok(None);
+        };
+        let Parsed::Complete { record, .. } = parse(&self.buffer[start..]) else {
+            return Ok(None);
+        };
+        self.buffer.truncate(start);
+        Ok(Some((record, self.position + start as u64)))
+    }
+
+    /// Extends the buffer to at least `bytes`, or to the start of the file.
+    fn fill(&mut self, bytes: usize) -> Result<()> {
+        if self.buffer.len() < bytes {
+            let count = self.position.min(bytes.max(READ_BYTES) as u64);
+            self.position -= count;
+            let mut block = vec![0; count as usize];
+            self.file.read_exact_at(&mut block, self.position)?;
+            block.append(&mut self.buffer);
+            self.buffer = block;
+        }
+        Ok(())
+    }
+}
+
+/// The time of a file's first record.
+pub(super) fn first_time(file: &File) -> Result<Option<Time>> {
+    let mut header = [0; HEADER_BYTES];
+    let is_complete = file.read_at(&mut header, 0)? == HEADER_BYTES;
+    Ok(is_complete.then(|| Time::from_nanos(split_header(&header).2)))
 }
 
 /// The time of a file's last complete record.

@@ -10,15 +10,14 @@ use std::fs::File;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Error, Kind, Result};
+use orc_base::{Context, Error, Kind, Result, Time};
 use rustix::fs::OFlags;
 
 use crate::log::format::{
-    FRAMING_BYTES, MAX_DATA_BYTES, MAX_FILES, Parsed, Record, is_linked, open, parse,
-    record_before, rotated_path, valid_length,
+    Backwards, FRAMING_BYTES, MAX_DATA_BYTES, MAX_FILES, Parsed, READ_BYTES, Record, Stream,
+    first_time, is_linked, open, parse, rotated_path, valid_length,
 };
 
-const READ_BYTES: usize = 64 << 10;
 /// How often the search for the next file is retried when it races with a rotation.
 const MAX_ROTATION_RETRIES: usize = 16;
 
@@ -68,6 +67,16 @@ impl LogReader {
 
     /// Starts at the last `lines` lines of both streams combined. An unfinished last line counts as one.
     pub fn tail(path: &Path, lines: usize) -> Result<Self> {
+        Self::tail_of(path, lines, None, None)
+    }
+
+    /// Like [`Self::tail`], but counts only the lines of one `stream`, and those written up to `until`.
+    pub fn tail_of(
+        path: &Path,
+        lines: usize,
+        stream: Option<Stream>,
+        until: Option<Time>,
+    ) -> Result<Self> {
         if lines == 0 {
             return Self::from_end(path);
         }
@@ -83,14 +92,19 @@ impl LogReader {
                 }
                 continue;
             };
-            let mut end = valid_length(&file)?;
-            while let Some((record, start)) = record_before(&file, end)? {
-                if let Some(skip) = counter.scan_back(&record.bytes) {
+            if until.is_some() && first_time(&file)? > until {
+                continue;
+            }
+            let mut records = Backwards::new(&file)?;
+            while let Some((record, start)) = records.previous()? {
+                if until.is_none_or(|until| record.at <= until)
+                    && stream.is_none_or(|stream| record.stream == stream)
+                    && let Some(skip) = counter.scan_back(&record.bytes)
+                {
                     reader.switch_to(start, file);
                     reader.skip = skip;
                     return Ok(reader);
                 }
-                end = start;
             }
         }
         reader.file = open_oldest(path)?;

@@ -19,6 +19,8 @@ use crate::logs::filter::{Filter, text_line};
 use crate::logs::merge::{Sink, generate, merge, warn_on_error};
 
 const ONE_NANOSECOND: Duration = Duration::from_nanos(1);
+/// The last matches are looked for among this many last lines, and then in the whole log.
+const WINDOWS: [usize; 3] = [256, 4096, 65_536];
 
 #[derive(Clone)]
 struct Search {
@@ -83,30 +85,57 @@ pub async fn search(
 impl Search {
     async fn backlog(&self, origin: &Origin, boundary: Time) -> Result<Stream<LogEvent>> {
         let query = &self.filter.query;
+        let until = query.until.map_or(boundary, |until| until.min(boundary));
+        let end = stream::iter([Ok(LogEvent::CaughtUp { containers: 1 })]);
+        let (search, source) = (self.clone(), origin.display_name());
+        let mut tail = query.tail;
+        if let Some(wanted) = query.tail.filter(|_| !query.pattern.is_empty()) {
+            tail = None;
+            for window in WINDOWS.into_iter().filter(|window| *window >= wanted) {
+                let lines: Vec<_> = self
+                    .read(origin, Some(window), until)
+                    .await?
+                    .try_collect()
+                    .await?;
+                let matches = lines
+                    .iter()
+                    .rev()
+                    .filter_map(|line| self.event(&source, line));
+                let matches = Vec::from_iter(matches.take(wanted).map(Ok));
+                if matches.len() == wanted || lines.len() < window {
+                    return Ok(Box::pin(stream::iter(matches.into_iter().rev()).chain(end)));
+                }
+            }
+        }
+        let lines = self.read(origin, tail, until).await?;
+        let matches = lines.try_filter_map(move |line| ready(Ok(search.event(&source, &line))));
+        Ok(Box::pin(matches.chain(end)))
+    }
+
+    async fn read(
+        &self,
+        origin: &Origin,
+        tail: Option<usize>,
+        until: Time,
+    ) -> Result<Stream<LogLine>> {
+        let query = &self.filter.query;
         let options = LogOptions {
-            // The tail can be pushed down to the log reader only if no lines are filtered out.
-            tail: query
-                .tail
-                .filter(|_| query.pattern.is_empty() && query.until.is_none()),
+            tail,
+            since: query.since,
+            until: Some(until),
             ..LogOptions::default()
         };
-        let lines = match self.host.logs(&origin.id, &options).await {
+        match self.host.logs(&origin.id, &options).await {
             // Skip a container that was removed meanwhile, or whose log driver cannot be read unless it was
             // selected by name.
             Err(error)
                 if error.kind() == Kind::NotFound
                     || error.kind() == Kind::Unsupported && query.selector.name.is_empty() =>
             {
-                Box::pin(stream::empty())
+                Ok(Box::pin(stream::empty()))
             }
-            lines => lines?,
-        };
-        let (search, source) = (self.clone(), origin.display_name());
-        let matches = lines
-            .try_take_while(move |line| ready(Ok(line.time <= boundary)))
-            .try_filter_map(move |line| ready(Ok(search.event(&source, &line))));
-        let end = Ok(LogEvent::CaughtUp { containers: 1 });
-        Ok(Box::pin(matches.chain(stream::iter([end]))))
+            lines => lines,
+        }
     }
 
     fn event(&self, source: &str, line: &LogLine) -> Option<LogEvent> {
