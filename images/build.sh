@@ -47,7 +47,7 @@ redis() { debian "$1" redis-server; }
 # Those of `make apps`.
 django() { debian "$1" python3-django,python3-psycopg2; }
 etcd() { debian "$1" etcd-server,etcd-client; }
-mariadb() { debian "$1" mariadb-server-core,mariadb-client-core; }
+mariadb() { debian "$1" mariadb-server-core,mariadb-client; }
 # Debian 12's Prometheus lacks discovery for Kubernetes.
 monitoring() { debian "$1" prometheus,prometheus-redis-exporter,redis-server,rsyslog-kubernetes unstable; }
 patroni() { debian "$1" patroni,postgresql-15,python3-kubernetes; }

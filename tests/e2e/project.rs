@@ -147,6 +147,12 @@ fn real_applications_patroni() {
 }
 
 #[test]
+#[ignore = "needs the images of `make apps`"]
+fn real_applications_mariadb_is_probed_early() {
+    host("early_mariadb");
+}
+
+#[test]
 #[ignore = "slow: run `make guides`"]
 fn delivery_environments_on_a_cluster() {
     cluster("environments");
@@ -218,6 +224,8 @@ transcripts! {
     verdicts: host, cluster;
     jobs: host, cluster;
     routed_updates: host, cluster;
+    early_probes: host, cluster;
+    early_databases: host;
     cluster_defaults: host;
     stopped_files: host, cluster;
     undone_restores: host;

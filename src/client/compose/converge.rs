@@ -5,6 +5,7 @@ mod canary;
 pub mod cluster;
 mod crashes;
 pub mod diagnosis;
+mod head_start;
 pub mod hook;
 mod late_labels;
 mod listening;
@@ -32,6 +33,7 @@ use orc_host::image::build::{BuildEvent, BuildRequest};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::converge::head_start::{HeadStart, Starts};
 use crate::converge::update_monitor::{StepOutcome, UpdateMonitor};
 use crate::converge::wait::ContainerEvents;
 use crate::image_build::ImageBuild;
@@ -160,6 +162,8 @@ pub async fn execute(
     let changes = ContainerEvents::new();
     let provided = Mutex::default();
     let context = ExecutionContext {
+        plan,
+        starts: Starts::default(),
         host,
         cluster,
         container_ids: &plan.container_ids,
@@ -257,6 +261,7 @@ async fn run_graph(
             StepOutcome::Done => {
                 job_failpoint("compose", operation.action.verb());
                 succeeded[id] = true;
+                context.starts.record(operation);
                 step(operation).emit(operation.action.progress_labels().1, Phase::Done);
             }
             StepOutcome::Tolerated(error) => {
@@ -339,6 +344,8 @@ fn is_cancelable(operation: &Operation) -> bool {
 
 /// What the steps act on, and the observer that they report to.
 struct ExecutionContext<'a> {
+    plan: &'a Plan,
+    starts: Starts,
     host: &'a dyn Host,
     cluster: Option<&'a cluster::Cluster>,
     container_ids: &'a BTreeMap<String, String>,
@@ -395,6 +402,11 @@ impl<'a> Step<'a> {
     async fn execute_action(&self, changes: &ContainerEvents) -> Result<()> {
         let host = self.context.host;
         let id = |name: &String| self.context.container_ids.get(name).unwrap_or(name).clone();
+        let head_start = HeadStart {
+            plan: self.context.plan,
+            wait: self.operation,
+            starts: &self.context.starts,
+        };
         match &self.operation.action {
             Action::Cluster(action) => {
                 let cluster = self
@@ -402,7 +414,9 @@ impl<'a> Step<'a> {
                     .cluster
                     .ok_or_else(|| Error::internal("the plan needs a cluster"))?;
                 let result = cluster
-                    .execute(host, action, &|phase| self.emit("Waiting", phase))
+                    .execute(host, action, &head_start, &|phase| {
+                        self.emit("Waiting", phase);
+                    })
                     .await;
                 let subject = self
                     .operation
@@ -568,6 +582,7 @@ impl<'a> Step<'a> {
                 until,
                 required,
                 timeout,
+                early,
             } => {
                 let on_progress = |text: String| self.emit("Waiting", Phase::Waiting(text));
                 let request = wait::WaitRequest {
@@ -575,6 +590,7 @@ impl<'a> Step<'a> {
                     containers: &Vec::from_iter(containers.iter().map(id)),
                     condition: *until,
                     timeout: *timeout,
+                    early: early.map(|_| &head_start),
                 };
                 let waited = wait::wait(host, changes, &request, &on_progress).await;
                 let waited = waited.map_err(|error| {

@@ -18,7 +18,7 @@ use orc_base::{Error, Result};
 use orc_host::container::isolation::SecurityModules;
 use orc_host::container::system_mounts::SystemMounts;
 use orc_host::container::{
-    ContainerSpec, LATE_BINDS_LABEL, LogConfig, NamespaceMode, NetworkMode,
+    ContainerSpec, EARLY_PROBES_LABEL, LATE_BINDS_LABEL, LogConfig, NamespaceMode, NetworkMode,
     RESERVED_ADDRESSES_LABEL, RestartPolicy, RestartTiming, SCHEDULE_LABEL, Ulimit,
 };
 use orc_host::image::Healthcheck;
@@ -341,6 +341,9 @@ fn container_labels(
             && matches!(&finding.subject, Subject::Service(name) if *name == service.name)
     }) {
         labels_map.insert(LATE_BINDS_LABEL.into(), String::new());
+    }
+    if !project.as_docker {
+        labels_map.insert(EARLY_PROBES_LABEL.into(), String::new());
     }
     labels_map.extend([
         (labels::PROJECT.into(), project.name.clone()),

@@ -13,6 +13,7 @@ pub(crate) mod compare;
 pub(crate) mod decide;
 mod describe;
 mod down;
+pub mod early;
 pub(crate) mod graph;
 pub mod handover;
 pub(crate) mod hooks;
@@ -496,6 +497,7 @@ pub enum Action {
         /// If false, a failure only produces a warning.
         required: bool,
         timeout: Option<Duration>,
+        early: Option<early::EarlyProbes>,
     },
     /// Runs the provider program of a service.
     RunProvider {

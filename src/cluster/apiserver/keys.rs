@@ -105,7 +105,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
          com.docker.compose.service com.docker.compose.slug com.docker.compose.version com.docker.swarm.node.id
          com.docker.swarm.task com.docker.swarm.task.id com.docker.swarm.task.name orc.dev/canary-update
          orc.dev/disposable-volumes orc.dev/health-on-failure orc.dev/identity orc.dev/late-binds orc.dev/net-rate
-         orc.dev/await-attach orc.dev/outbound orc.dev/proc-limits orc.dev/reserved-addresses orc.dev/systemd orc.dev/workload",
+         orc.dev/await-attach orc.dev/early-probes orc.dev/outbound orc.dev/proc-limits orc.dev/reserved-addresses orc.dev/systemd orc.dev/workload",
     ),
     // Read only from IngressClasses and ClusterRoleBindings, which no role in a namespace can write.
     (Setter::Writer, Impact::Cluster, "orc.dev/ingress orc.dev/own-namespace"),

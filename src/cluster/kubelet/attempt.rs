@@ -40,6 +40,8 @@ const MAX_HEALTH_OUTPUT_CHARS: usize = 512;
 pub(crate) enum Health {
     /// The check passes, or there is none.
     Passing,
+    /// Only an early probe has passed. That makes the container ready, but does not release others.
+    Early,
     /// The check has no result yet.
     Starting,
     Failing {
@@ -62,6 +64,7 @@ impl Health {
         let action = container.labels.get(HEALTH_ON_FAILURE_LABEL);
         let output = health.log.last().map_or("", |probe| probe.output.trim());
         match health.status {
+            HealthStatus::Healthy if container.details.is_health_early => Self::Early,
             HealthStatus::Healthy => Self::Passing,
             HealthStatus::Starting => Self::Starting,
             HealthStatus::Unhealthy => Self::Failing {

@@ -69,10 +69,17 @@ pub fn is_ready(pod: &Pod) -> bool {
     ready_since(pod).is_some()
 }
 
+/// Like [`ready_since`], but an [early probe](orc_swarm::keys::EARLY_PROBE) does not count.
+pub fn proven_since(pod: &Pod) -> Option<Time> {
+    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
+    let is_early = conditions.any(|c| c.reason.as_deref() == Some(orc_swarm::keys::EARLY_PROBE));
+    ready_since(pod).filter(|_| !is_early)
+}
+
 /// When the pod counts as available under `minReadySeconds`. `None` if it is not ready.
 pub fn available_at(pod: &Pod, min_ready_s: i32) -> Option<Time> {
     let min_ready = Duration::from_secs(u64::try_from(min_ready_s).unwrap_or(0));
-    ready_since(pod).map(|since| match min_ready.is_zero() {
+    proven_since(pod).map(|since| match min_ready.is_zero() {
         true => Time::EPOCH,
         false => since.plus(min_ready),
     })

@@ -9,11 +9,11 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::pods::{is_ready, is_terminated, phase};
+use orc_reconcile::pods::{is_ready, is_terminated, phase, proven_since};
 use orc_reconcile::volume::mounts::may_have_volumes;
 use orc_swarm::depends_on::{Condition, Dependency};
 use orc_swarm::extras::Extras;
-use orc_swarm::keys::{SERVICE, START_AFTER, UNHEALTHY};
+use orc_swarm::keys::{MOVED_FROM, SERVICE, START_AFTER, UNHEALTHY};
 use orc_swarm::names::service_label;
 
 /// Describes the pod's unmet dependencies. `None` if it may be scheduled.
@@ -27,10 +27,12 @@ pub fn unmet_dependencies(cache: &Cache, pod: &Pod) -> Option<String> {
         (Err(error), _) | (_, Err(error)) => return Some(error.to_string()),
     };
     let is_compose = extras.is_some_and(|extras| extras.compose.is_some());
+    // `orc up` decides when an early probe releases a dependant. Nothing does that after the loss of a node.
+    let accepts_early = !pod.annotations().contains_key(MOVED_FROM);
     let unmet: Vec<String> = dependencies
         .iter()
         .filter(|dependency| !is_compose || is_starting(cache, pod.namespace(), dependency))
-        .filter(|dependency| !is_satisfied(cache, pod.namespace(), dependency))
+        .filter(|dependency| !is_satisfied(cache, pod.namespace(), dependency, accepts_early))
         .map(Dependency::describe)
         .collect();
     (!unmet.is_empty()).then(|| format!("waiting for {}", unmet.join(" and ")))
@@ -65,7 +67,12 @@ fn is_starting(cache: &Cache, namespace: &str, dependency: &Dependency) -> bool 
 
 /// One task is enough, so that dependents can still be replaced when some tasks of the dependency have
 /// failed.
-fn is_satisfied(cache: &Cache, namespace: &str, dependency: &Dependency) -> bool {
+fn is_satisfied(
+    cache: &Cache,
+    namespace: &str,
+    dependency: &Dependency,
+    accepts_early: bool,
+) -> bool {
     let label = service_label(&dependency.service);
     let matches_service = |labels: &orc_kube::selector::Labels| {
         labels.get(SERVICE).is_some_and(|name| *name == label)
@@ -77,7 +84,8 @@ fn is_satisfied(cache: &Cache, namespace: &str, dependency: &Dependency) -> bool
     let mut jobs = cache.jobs.in_namespace(namespace);
     match dependency.condition {
         Condition::Started => pods.any(|pod| matches!(phase(pod), "Running" | "Succeeded")),
-        Condition::Healthy => pods.any(|pod| is_ready(pod)),
+        Condition::Healthy if accepts_early => pods.any(|pod| is_ready(pod)),
+        Condition::Healthy => pods.any(|pod| proven_since(pod).is_some()),
         Condition::Completed => {
             jobs.any(|job| matches_service(job.labels()) && is_complete(job))
                 || pods.any(|pod| phase(pod) == "Succeeded")

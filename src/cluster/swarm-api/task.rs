@@ -20,7 +20,7 @@ use orc_kube::Object;
 use orc_kube::annotation::or_warn;
 use orc_reconcile::pods;
 use orc_swarm::extras::Extras;
-use orc_swarm::keys::{MOVED_FROM, SLOT, UNHEALTHY};
+use orc_swarm::keys::{EARLY_PROBE, MOVED_FROM, SLOT, UNHEALTHY};
 use orc_swarm::{id, lift};
 use serde_json::Value;
 
@@ -99,6 +99,12 @@ fn task(pod: &Object, owner: TaskOwner<'_>, nodes: &BTreeMap<String, String>) ->
     let container = container.split_once("://").map_or("", |(_, id)| id);
     let terminated = &state.status["state"]["terminated"];
     let typed: PodTemplateSpec = pod.to().unwrap_or_default();
+    let mut conditions = pod.list(&["status", "conditions"]).iter();
+    let is_early = conditions.any(|condition| condition["reason"] == EARLY_PROBE);
+    let message = match state.state {
+        TaskState::Running if is_early => Task::EARLY_HEALTH,
+        state => message(state),
+    };
     Task {
         id: task_id(pod, container_name),
         name: match container_name {
@@ -119,7 +125,7 @@ fn task(pod: &Object, owner: TaskOwner<'_>, nodes: &BTreeMap<String, String>) ->
         state: state.state,
         desired,
         since,
-        message: message(state.state).to_owned(),
+        message: message.to_owned(),
         error: state.error,
         container: container.to_owned(),
         pid: None,

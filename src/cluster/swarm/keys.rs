@@ -42,6 +42,9 @@ pub const RESOLVES_TO_VIP: &str = "orc.dev/resolves-to-vip";
 pub const RELOCATING: Key<Time> = Key::text("orc.dev/relocating");
 /// The reason of a pod's `Ready` condition while the health check of a Compose container fails.
 pub const UNHEALTHY: &str = "Unhealthy";
+/// The reason of a true `Ready` condition while only an early probe has passed. The pod gets requests, but is not
+/// available, and the condition's time is that of the regular probes.
+pub const EARLY_PROBE: &str = "EarlyProbe";
 /// On an EndpointSlice: the task name and hostname of each address, as JSON.
 pub const TASK_NAMES: Key<BTreeMap<Ipv4Addr, Vec<String>>> = Key::json("orc.dev/task-names");
 /// On a secret or config: its template driver.

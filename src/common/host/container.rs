@@ -38,6 +38,8 @@ pub const HEALTH_ON_FAILURE_LABEL: &str = "orc.dev/health-on-failure";
 pub const AWAIT_ATTACH_LABEL: &str = "orc.dev/await-attach";
 /// The label of a container whose bind sources need to exist only when it starts.
 pub const LATE_BINDS_LABEL: &str = "orc.dev/late-binds";
+/// The label of a container whose health check, if it is a known one, also runs as soon as the container listens.
+pub const EARLY_PROBES_LABEL: &str = "orc.dev/early-probes";
 /// The label of a container or a replicated job that runs on a [`Schedule`](orc_base::schedule::Schedule).
 pub const SCHEDULE_LABEL: &str = "orc.dev/schedule";
 /// The label with the static addresses of a container's project, joined by commas. It gets none of them dynamically.
@@ -591,9 +593,24 @@ pub struct Details {
     /// Whether it was told to stop, so that its exit says nothing about it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_stopped: bool,
+    /// Whether it is healthy only by an [early probe](EARLY_PROBES_LABEL).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_health_early: bool,
+    /// Whether it has a TCP listener outside loopback. Known only for a container with [`EARLY_PROBES_LABEL`] and
+    /// without a health check. Lists leave it out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_listening: bool,
 }
 
 impl Container {
+    /// Its health by the regular probes alone, which is what judges a replacement.
+    pub fn regular_health(&self) -> Option<HealthStatus> {
+        if self.details.is_health_early {
+            return Some(HealthStatus::Starting);
+        }
+        self.health.as_ref().map(|health| health.status)
+    }
+
     /// What a schedule adds to its status, such as `, next run in 5 hours`.
     pub fn schedule_status(&self, now: Time) -> String {
         match self.details.next_run {

@@ -207,6 +207,9 @@ impl orc_host::Containers for Engine {
         let handle = self.core.find(name)?;
         let mut found = inspect::inspect(&self.core, &handle);
         found.details.exec_ids = self.core.execs.unfinished(handle.id());
+        found.details.is_listening = found.health.is_none()
+            && found.state.is_running()
+            && crate::container::early_probes::is_listening(&self.core, &handle);
         Ok(found)
     }
 

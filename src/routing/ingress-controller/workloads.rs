@@ -102,7 +102,8 @@ impl Workloads {
             let (mut analysis, mut pods) = previous.remove(&key).unwrap_or_default();
             let canaries = found.entry(deployment.uid().to_owned()).or_default();
             if replica_set.number(&["spec", "replicas"]) > Some(0) {
-                pods.extend(pods_of(objects, replica_set).await?);
+                let current = pods_of(objects, replica_set).await?;
+                pods.extend(current.iter().map(|pod| pod.uid().to_owned()));
                 let state = replica_set.annotation(CANARY_STATE).unwrap_or_default();
                 if state == CANARY_TESTING {
                     let (namespace, suffix) =
@@ -110,12 +111,7 @@ impl Workloads {
                     let traffic = traffic(shared, |name| {
                         name.contains(&namespace) && name.ends_with(&suffix)
                     });
-                    analysis.evaluate(
-                        settings,
-                        traffic.iter(),
-                        replica_set.number(&["status", "readyReplicas"]) > Some(0),
-                        now,
-                    );
+                    analysis.evaluate(settings, traffic.iter(), current.iter().any(is_proven), now);
                     let verdict = match &analysis.state {
                         CanaryState::Testing(_) => None,
                         CanaryState::Promoted => Some(Value::Null),
@@ -204,7 +200,7 @@ impl Workloads {
     }
 }
 
-async fn pods_of(objects: &dyn Objects, replica_set: &Object) -> Result<Vec<String>> {
+async fn pods_of(objects: &dyn Objects, replica_set: &Object) -> Result<Vec<Object>> {
     let labels =
         LabelSelector::from_labels(&replica_set.string_map(&["spec", "selector", "matchLabels"]));
     let options = ListOptions {
@@ -215,5 +211,14 @@ async fn pods_of(objects: &dyn Objects, replica_set: &Object) -> Result<Vec<Stri
     let pods = objects
         .list(&Scope::namespaced(&POD, replica_set.namespace()), &options)
         .await?;
-    Ok(pods.items.iter().map(|pod| pod.uid().to_owned()).collect())
+    Ok(pods.items)
+}
+
+/// Whether a pod is ready, and not only by an early probe.
+fn is_proven(pod: &Object) -> bool {
+    pod.list(&["status", "conditions"]).iter().any(|condition| {
+        condition["type"] == "Ready"
+            && condition["status"] == "True"
+            && condition["reason"] != orc_swarm::keys::EARLY_PROBE
+    })
 }

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::converge::crashes::CrashTimer;
 use crate::converge::diagnosis::Diagnosis;
+use crate::converge::head_start::HeadStart;
 use crate::converge::swarm::RolloutStatus;
 use crate::converge::{Phase, rollout};
 use crate::plan::WaitCondition;
@@ -69,6 +70,7 @@ impl Cluster {
         &self,
         host: &dyn Host,
         action: &ClusterAction,
+        head_start: &HeadStart<'_>,
         report: ProgressFn<'_>,
     ) -> Result<()> {
         let services = &*self.services;
@@ -121,7 +123,7 @@ impl Cluster {
                     removed => removed?,
                 }
             }
-            ClusterAction::Wait(wait) => return self.wait(host, wait, report).await,
+            ClusterAction::Wait(wait) => return self.wait(host, wait, head_start, report).await,
         };
         *self.last_write.lock().await = Some(Instant::now());
         warnings.into_iter().map(Phase::Warning).for_each(report);
@@ -253,6 +255,7 @@ impl Cluster {
         &self,
         host: &dyn Host,
         wait: &ServiceWait,
+        head_start: &HeadStart<'_>,
         report: ProgressFn<'_>,
     ) -> Result<()> {
         let start = Instant::now();
@@ -277,7 +280,14 @@ impl Cluster {
                 )));
                 return Ok(());
             }
-            let (mut state, suspect) = rollout::evaluate(&snapshot, service, wait);
+            let others_are_ready = wait.early.is_some()
+                && snapshot
+                    .replicas(service)
+                    .iter()
+                    .any(|task| task.is_health_early())
+                && head_start.is_over(host, Some(&snapshot)).await;
+            let (mut state, suspect) =
+                rollout::evaluate(&snapshot, service, wait, others_are_ready);
             if let (RolloutStatus::Waiting(_), Some(task), Some(timer)) =
                 (&state, suspect, &mut crashes)
                 && !service.spec.mode.is_job()

@@ -10,11 +10,13 @@ use crate::state::deployed::{
     Deployed, has_canary, is_idle, is_unhealthy, is_unreachable, start_error, update_state,
 };
 
-/// Returns the rollout state, and the replica that best explains it.
+/// Returns the rollout state, and the replica that best explains it. An early probe counts if the wait allows that and
+/// `others_are_ready`.
 pub(crate) fn evaluate<'d>(
     deployed: &'d Deployed,
     service: &'d Service,
     wait: &ServiceWait,
+    others_are_ready: bool,
 ) -> (RolloutStatus, Option<&'d Task>) {
     if wait.swarm_semantics {
         return (swarm::outcome(service, &deployed.tasks, wait.updated), None);
@@ -33,9 +35,10 @@ pub(crate) fn evaluate<'d>(
         Some(WaitCondition::Ready) if service.spec.mode.is_job() => Some(WaitCondition::Completed),
         condition => condition,
     };
-    let (done, pending): (Vec<&Task>, Vec<&Task>) = current
-        .iter()
-        .partition(|task| has_reached(task, condition));
+    let accepts_early = condition.is_none() || wait.early.is_some() && others_are_ready;
+    let (done, pending): (Vec<&Task>, Vec<&Task>) = current.iter().partition(|task| {
+        has_reached(task, condition) && (accepts_early || !task.is_health_early())
+    });
     let failed = pending
         .iter()
         .copied()
@@ -47,7 +50,7 @@ pub(crate) fn evaluate<'d>(
     let started = pending
         .iter()
         .copied()
-        .find(|task| task.state == TaskState::Starting);
+        .find(|task| task.state == TaskState::Starting || task.is_health_early());
     // In its slot, a task that has ended gives way to the one that it was to replace.
     let ended = || {
         deployed

@@ -16,11 +16,14 @@ use tokio::time::Instant;
 
 use crate::converge::crashes::CrashTimer;
 use crate::converge::diagnosis::{Diagnosis, probe_summary};
-use crate::plan::WaitCondition;
+use crate::converge::head_start::HeadStart;
 use crate::plan::compare::{has_completed, meets_condition, stays_exited_on_success};
+use crate::plan::{WaitCondition, early};
 
 /// Longest time between two inspections when no event arrives.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The same, while an early probe has passed and other containers are awaited. A new listener has no event.
+const LISTENER_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Capacity of the event channel. A receiver that lags behind inspects the container instead.
 const EVENT_BUFFER: usize = 256;
 /// Failed probes after which a container is unhealthy if its healthcheck does not set `retries`.
@@ -69,6 +72,8 @@ pub(crate) struct WaitRequest<'a> {
     pub(crate) containers: &'a [String],
     pub(crate) condition: WaitCondition,
     pub(crate) timeout: Option<Duration>,
+    /// `None` if only a regular probe counts.
+    pub(crate) early: Option<&'a HeadStart<'a>>,
 }
 
 /// Waits until all containers reach the condition. Calls `on_progress` whenever the status text changes, for
@@ -91,7 +96,17 @@ pub(crate) async fn wait(
                 1 => request.service,
                 _ => &container.name,
             };
-            let state = match wait_status(&container, condition) {
+            let (status, mut wake) = (wait_status(&container, condition), deadline);
+            if let Some(head_start) = request.early
+                && !matches!(status, WaitStatus::Reached)
+                && early::passes(&container, condition, true)
+            {
+                if head_start.is_over(host, None).await {
+                    break;
+                }
+                wake = Some(Instant::now() + LISTENER_POLL_INTERVAL);
+            }
+            let state = match status {
                 WaitStatus::Reached => break,
                 WaitStatus::Failed(error) => {
                     return Err(with_diagnosis(host, &container, error).await);
@@ -118,7 +133,7 @@ pub(crate) async fn wait(
                 ));
                 return Err(with_diagnosis(host, &container, error).await);
             }
-            wait_for_event(&mut receiver, &container, deadline).await;
+            wait_for_event(&mut receiver, &container, wake).await;
         }
     }
     Ok(())
@@ -256,6 +271,9 @@ fn health_wait_status(container: &Container, condition: WaitCondition) -> WaitSt
 /// Describes healthcheck progress. Failures during the start period do not count toward `retries`, so they
 /// are not numbered.
 fn probe_progress(container: &Container) -> String {
+    if container.details.is_health_early {
+        return "it answers; waiting for a regular probe".into();
+    }
     let Some((health, probe)) = container
         .health
         .as_ref()

@@ -62,6 +62,7 @@ pub struct ServiceWait {
     pub timeout: Option<Duration>,
     /// Waits as Swarm's client does, whatever `until` and `restarts` say.
     pub swarm_semantics: bool,
+    pub early: Option<crate::plan::early::EarlyProbes>,
 }
 
 impl ClusterAction {

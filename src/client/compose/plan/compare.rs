@@ -205,7 +205,7 @@ pub(crate) fn stays_exited_on_success(policy: RestartPolicy) -> bool {
 }
 
 pub(crate) fn meets_condition(container: &Container, until: WaitCondition) -> bool {
-    let status = container.health.as_ref().map(|health| health.status);
+    let status = container.regular_health();
     let running = matches!(container.state, State::Running { .. });
     match until {
         WaitCondition::Healthy => running && status == Some(HealthStatus::Healthy),

@@ -9,9 +9,8 @@ use orc_host::container::Container;
 
 use crate::model::Project;
 use crate::model::service::Dependency;
-use crate::plan::compare::{
-    has_completed, is_up, meets_condition, needs_start, replicas, stays_exited_on_success,
-};
+use crate::plan::compare::{has_completed, is_up, needs_start, replicas, stays_exited_on_success};
+use crate::plan::early::{self, EarlyProbes};
 use crate::plan::hooks;
 use crate::plan::host::{orphans, warn_about_orphans};
 use crate::plan::pre_start::{PendingStart, PreStartSteps};
@@ -74,10 +73,17 @@ impl<'a> StartOrder<'a> {
             return Err(no_container_error(service).within(format!("{service} ({cause})")));
         }
         let started = self.steps.get(service).cloned().unwrap_or_default();
+        let is_replacement = started.is_empty()
+            && containers
+                .iter()
+                .any(|container| early::is_replacement(container));
+        let early = EarlyProbes::allow(self.project, service, until, is_replacement);
+        // A dependant may have to wait for containers that this plan has yet to start.
+        let accepts_early = early.is_some() && until == WaitCondition::Ready;
         if started.is_empty()
             && containers
                 .iter()
-                .all(|container| meets_condition(container, until))
+                .all(|container| early::passes(container, until, accepts_early))
         {
             for container in containers {
                 plan.report_reached(&container.name, until);
@@ -91,6 +97,7 @@ impl<'a> StartOrder<'a> {
             until,
             required,
             timeout: self.timeout,
+            early,
         };
         let step = self.waits.entry(key);
         Ok(Some(*step.or_insert_with(|| {

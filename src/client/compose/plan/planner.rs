@@ -7,7 +7,7 @@ use orc_host::ingress::RouteChanges;
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Result;
-use orc_host::container::{Container, State};
+use orc_host::container::{Container, EARLY_PROBES_LABEL, State};
 
 use crate::image_build::Overrides;
 use crate::lower::{self, ReplicaContext};
@@ -15,8 +15,9 @@ use crate::model::Project;
 use crate::model::service::Service;
 use crate::plan::anonymous_volumes::{attach_inherited, carry_over, unused_carried_volumes};
 use crate::plan::builds::Builds;
-use crate::plan::compare::{self, meets_condition};
+use crate::plan::compare;
 use crate::plan::decide::{Decisions, Verdict, decide};
+use crate::plan::early::{self, EarlyProbes};
 use crate::plan::pre_start::{PendingStart, PreStartSteps};
 use crate::plan::removal::RemovalOptions;
 use crate::plan::resources::{self, ResourceSteps};
@@ -353,6 +354,9 @@ impl<'a> Planner<'a> {
                 first_container: &self.first_container,
             },
         )?;
+        if let (Some(_), Some(label)) = (old, spec.labels.get_mut(EARLY_PROBES_LABEL)) {
+            *label = early::REPLACEMENT.into();
+        }
         lower::mounts::create_missing_files(self.project, service, &mut spec.mounts);
         if let Some(old) = old.filter(|_| !self.options.renew_anonymous_volumes) {
             for (target, volume) in carry_over(old, &mut spec, self.observed) {
@@ -450,35 +454,45 @@ impl<'a> Planner<'a> {
             };
             after.extend(self.starts.get(other).into_iter().flatten());
             if let Some(until) = WaitCondition::from_depends_on(dependency.condition) {
-                let cause = format!("{} depends on it", service.name);
-                after.extend(self.wait(other, containers, until, dependency.required, &cause));
+                let required = dependency.required;
+                after.extend(self.wait(other, containers, until, required, Some(service)));
             }
         }
         after
     }
 
-    /// Adds a step that waits for containers, unless they already meet the condition.
+    /// Adds a step that waits for containers, unless they already meet the condition. Without a `dependant`, the
+    /// command itself waits.
     pub(super) fn wait(
         &mut self,
         service: &str,
         containers: Vec<String>,
         until: WaitCondition,
         required: bool,
-        cause: &str,
+        dependant: Option<&Service>,
     ) -> Option<usize> {
         let key = (service.to_owned(), until as u8, required);
         if let Some(step) = self.waits.get(&key) {
             return Some(*step);
         }
         let starts = self.starts.get(service).cloned().unwrap_or_default();
+        let existing = self.observed.service_containers(service);
+        let is_replacement = if starts.is_empty() {
+            existing
+                .iter()
+                .any(|container| early::is_replacement(container))
+        } else {
+            !existing.is_empty() && self.recreated.contains(service)
+        };
+        let early = EarlyProbes::allow(self.project, service, until, is_replacement);
+        // A dependant that has yet to start may have to wait for other containers too.
+        let accepts_early = early.is_some() && dependant.is_none_or(|other| self.is_settled(other));
         let settled = containers.is_empty()
             || starts.is_empty()
-                && self
-                    .observed
-                    .service_containers(service)
+                && existing
                     .iter()
                     .filter(|container| containers.contains(&container.name))
-                    .all(|container| meets_condition(container, until));
+                    .all(|container| early::passes(container, until, accepts_early));
         if settled {
             for name in &containers {
                 self.plan.report_reached(name, until);
@@ -491,10 +505,25 @@ impl<'a> Planner<'a> {
             until,
             required,
             timeout: self.options.wait_timeout,
+            early,
+        };
+        let cause = match dependant {
+            Some(other) => format!("{} depends on it", other.name),
+            None => "wait requested".to_owned(),
         };
         let step = self.plan.add(Some(service), action, cause, starts);
         self.waits.insert(key, step);
         Some(step)
+    }
+
+    /// Whether a service has containers, all of which run or have completed, and are up to date.
+    fn is_settled(&self, service: &Service) -> bool {
+        let existing = self.observed.service_containers(&service.name);
+        !existing.is_empty()
+            && existing.iter().all(|container| {
+                (compare::is_up(container) || compare::has_completed(container))
+                    && self.recreate_cause(service, container).is_none()
+            })
     }
 
     pub(super) fn remove(&mut self, container: &Container, cause: &'static str) {

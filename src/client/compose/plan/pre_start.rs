@@ -119,6 +119,7 @@ fn add_hook_container(
         until: WaitCondition::Completed,
         required: true,
         timeout: None,
+        early: None,
     };
     let completed = add(wait, vec![started]);
     let remove = Action::RemoveContainer {

@@ -303,13 +303,7 @@ impl<'a> Planner<'a> {
     fn wait_for_all(&mut self) {
         for name in self.decisions.order.clone() {
             let containers = self.containers.get(&name).cloned().unwrap_or_default();
-            self.wait(
-                &name,
-                containers,
-                WaitCondition::Ready,
-                true,
-                "wait requested",
-            );
+            self.wait(&name, containers, WaitCondition::Ready, true, None);
         }
     }
 

@@ -184,10 +184,7 @@ impl Trial {
     }
 
     fn judge_replica(self, replica: &Container, now: Time) -> Verdict {
-        let (age, health) = (
-            now.since(self.since),
-            replica.health.as_ref().map(|health| health.status),
-        );
+        let (age, health) = (now.since(self.since), replica.regular_health());
         let crashing = Standing::after(age, CRASH_TIME);
         let ended = if replica.spec.restart == RestartPolicy::No {
             Standing::Failed

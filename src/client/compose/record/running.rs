@@ -313,6 +313,7 @@ fn replica_of(deployed: &Deployed, service: &Service, task: &Task) -> Container 
         }
         _ => None,
     };
+    container.details.is_health_early = task.is_health_early();
     container.health = status.map(|status| Health {
         status,
         failing_streak: 0,

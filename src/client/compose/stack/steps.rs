@@ -12,6 +12,7 @@ use crate::converge::swarm::RolloutStatus;
 use crate::lower;
 use crate::model::Project;
 use crate::plan::cluster_action::{ClusterAction, ServiceWait};
+use crate::plan::early::EarlyProbes;
 use crate::plan::{Action, Plan, WaitCondition, graph};
 use crate::stack::sidecars;
 use crate::state::deployed::{Deployed, STOPPED, update_state};
@@ -232,9 +233,12 @@ impl<'a> ClusterPlanner<'a> {
             return Ok(Vec::new());
         };
         let (cause, mut after) = (format!("{key} depends on it"), Vec::new());
+        let existing = self.deployed.service(&self.deployed.qualified_name(key));
+        let has_started = existing.is_some_and(|own| !self.deployed.replicas(own).is_empty());
         for (other, dependency) in sidecars::task_dependencies(self.project, service)? {
             if self.scope.contains(other) {
-                after.extend(self.wait(
+                after.extend(self.wait_before(
+                    has_started,
                     other,
                     WaitCondition::from_depends_on(dependency.condition),
                     dependency.required,
@@ -271,6 +275,18 @@ impl<'a> ClusterPlanner<'a> {
         required: bool,
         cause: &str,
     ) -> Option<usize> {
+        self.wait_before(true, key, until, required, cause)
+    }
+
+    /// Like [`Self::wait`], for a dependant. Unless that `has_started`, it may have to wait for other services too.
+    fn wait_before(
+        &mut self,
+        has_started: bool,
+        key: &str,
+        until: Option<WaitCondition>,
+        required: bool,
+        cause: &str,
+    ) -> Option<usize> {
         let name = self.deployed.qualified_name(key);
         let (existing, change) = (
             self.deployed.service(&name),
@@ -280,7 +296,13 @@ impl<'a> ClusterPlanner<'a> {
             .project
             .service(key)
             .and_then(|service| lower::restart(service).ok());
+        let is_replacement = existing.is_some_and(|service| match change {
+            Some(_) => !self.deployed.replicas(service).is_empty(),
+            None => service.update.is_some(),
+        });
         let wait = ServiceWait {
+            early: until
+                .and_then(|until| EarlyProbes::allow(self.project, key, until, is_replacement)),
             name,
             until,
             required,
@@ -298,7 +320,8 @@ impl<'a> ClusterPlanner<'a> {
         }
         if change.is_none()
             && !self.swarm_semantics
-            && rollout::evaluate(self.deployed, existing?, &wait).0 == RolloutStatus::Reached
+            && rollout::evaluate(self.deployed, existing?, &wait, has_started).0
+                == RolloutStatus::Reached
         {
             return None;
         }

@@ -5,7 +5,7 @@
 
 use orc_base::Time;
 use orc_kube::format_time;
-use orc_swarm::keys::UNHEALTHY;
+use orc_swarm::keys::{EARLY_PROBE, UNHEALTHY};
 use serde_json::{Value, json};
 
 use crate::allocations::RESIZE_PENDING;
@@ -102,7 +102,13 @@ impl Condition {
     fn to_json(&self, desired: &DesiredPod, now: Time) -> Value {
         let status = if self.is_true { "True" } else { "False" };
         let before = desired.condition(self.kind);
-        let since = before.filter(|before| before.status == status);
+        let holds =
+            |status: &str, reason: Option<&str>| status == "True" && reason != Some(EARLY_PROBE);
+        let since = before.filter(|before| {
+            before.status != "Unknown"
+                && holds(&before.status, before.reason.as_deref())
+                    == holds(status, Some(self.reason))
+        });
         let since = since.and_then(|before| before.last_transition_time.as_ref());
         let mut condition = json!({
             "type": self.kind,
@@ -183,6 +189,7 @@ fn containers_ready(
         };
         return condition(false, reason, String::new());
     }
+    let mut reason = "";
     for attempt in desired
         .containers
         .iter()
@@ -190,6 +197,8 @@ fn containers_ready(
     {
         if let Health::Failing { output, .. } = &attempt.health {
             return condition(false, UNHEALTHY, format!("unhealthy: {output}"));
+        } else if attempt.health == Health::Early {
+            reason = EARLY_PROBE;
         }
     }
     let counts_for_readiness =
@@ -198,7 +207,7 @@ fn containers_ready(
     let unready = unready.filter(|container| !is_ready(state, container));
     let names: Vec<&str> = unready.map(PodContainer::name).collect();
     match names.is_empty() {
-        true => condition(true, "", String::new()),
+        true => condition(true, reason, String::new()),
         false => condition(
             false,
             "ContainersNotReady",

@@ -134,7 +134,7 @@ pub(crate) fn is_ready(pod_state: &PodState, container: &PodContainer) -> bool {
         }
         AttemptState::Running { .. } => {
             let probes = pod_state.transient.probes.get(&last.id);
-            last.health == Health::Passing
+            matches!(last.health, Health::Passing | Health::Early)
                 && !pod_state.is_starting(container)
                 && probes.is_some_and(|probes| probes.ready)
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use orc_base::Result;
 use orc_host::container::isolation::{BANDWIDTH_KEYS, PROC_LIMITS_LABEL, SYSTEMD_LABEL};
-use orc_host::container::{ContainerSpec, Mount, NamespaceMode, Resources};
+use orc_host::container::{ContainerSpec, EARLY_PROBES_LABEL, Mount, NamespaceMode, Resources};
 use orc_host::image::{Healthcheck, Image};
 use orc_host::volume::VolumeSpec;
 use orc_kube::pod_rules::RUNTIME_HANDLER;
@@ -143,6 +143,10 @@ pub(crate) fn container_spec(
         .apply_to_container(container.name(), &mut spec, &template_vars)?;
     for mount in &mut spec.mounts {
         claims::resolve(desired, context.claims, mount)?;
+    }
+    let pod = desired.spec();
+    if container.is_compose && pod.containers.len() == 1 && pod.host_network != Some(true) {
+        spec.labels.insert(EARLY_PROBES_LABEL.into(), String::new());
     }
     let annotation = |key: &str| desired.pod.metadata.annotations.as_ref()?.get(key).cloned();
     for key in BANDWIDTH_KEYS

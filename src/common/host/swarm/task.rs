@@ -149,6 +149,13 @@ pub struct Task {
 }
 
 impl Task {
+    /// The message of a running task that is healthy only by an early probe.
+    pub const EARLY_HEALTH: &str = "started, and passed an early health check";
+
+    pub fn is_health_early(&self) -> bool {
+        self.message == Self::EARLY_HEALTH
+    }
+
     /// The desired state as Docker's `desired-state` filter names it.
     pub fn desired_state_filter(&self) -> &'static str {
         match self.desired {

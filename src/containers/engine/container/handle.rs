@@ -9,7 +9,7 @@ use std::sync::Arc;
 use orc_base::fs::Durability;
 use orc_base::{Error, Id, Result, Time};
 use orc_host::container::{
-    Exit, HEALTH_ON_FAILURE_LABEL, Health, HealthStatus, RestartPolicy, UserIds,
+    Exit, HEALTH_ON_FAILURE_LABEL, Health, HealthStatus, Probe, RestartPolicy, UserIds,
 };
 use orc_net::model::Sandbox;
 use orc_runtime::ShimHandle;
@@ -218,8 +218,9 @@ impl ContainerHandle {
         self.inner.lock().state.sandbox = sandbox;
     }
 
-    pub(crate) fn set_health(&self, health: Option<Health>) {
-        self.inner.lock().state.health = health;
+    pub(crate) fn set_health(&self, health: Health, early_success: Option<Probe>) {
+        let state = &mut self.inner.lock().state;
+        (state.health, state.early_success) = (Some(health), early_success);
     }
 
     /// Clears all state that is valid only while the container runs.
@@ -228,6 +229,7 @@ impl ContainerHandle {
         inner.run = None;
         inner.state.sandbox = None;
         inner.state.health = None;
+        inner.state.early_success = None;
     }
 
     /// Records the boot that the container's kernel objects belong to.

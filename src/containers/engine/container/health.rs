@@ -81,13 +81,29 @@ pub(crate) fn apply_probe(
         _ if failing_streak >= config.retries => HealthStatus::Unhealthy,
         _ => previous.status,
     };
-    let excess = (previous.log.len() + 1).saturating_sub(MAX_LOG_ENTRIES);
-    let log = previous.log.iter().skip(excess).cloned();
     Health {
         status,
         failing_streak,
-        log: log.chain([probe]).collect(),
+        log: append_to_log(previous, probe),
     }
+}
+
+/// The health that clients see. An early success changes nothing else.
+pub(crate) fn reported(regular: Health, early_success: Option<Probe>) -> Health {
+    match early_success {
+        Some(probe) => Health {
+            status: HealthStatus::Healthy,
+            failing_streak: 0,
+            log: append_to_log(&regular, probe),
+        },
+        None => regular,
+    }
+}
+
+fn append_to_log(health: &Health, probe: Probe) -> Vec<Probe> {
+    let excess = (health.log.len() + 1).saturating_sub(MAX_LOG_ENTRIES);
+    let log = health.log.iter().skip(excess).cloned();
+    log.chain([probe]).collect()
 }
 
 pub(crate) fn next_probe_delay(

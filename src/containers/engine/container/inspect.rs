@@ -9,8 +9,8 @@ use orc_image::image::Image;
 
 use crate::config::mounts;
 use crate::container::handle::ContainerHandle;
-use crate::container::schedule;
 use crate::container::start::etc_files_dir;
+use crate::container::{health, schedule};
 use crate::core::Core;
 use crate::network::endpoints;
 use crate::state::records::ContainerRecord;
@@ -49,11 +49,13 @@ pub(crate) fn inspect(core: &Core, handle: &ContainerHandle) -> Container {
             user_ids: handle.user_ids(),
             next_run: handle.next_run(),
             is_stopped: state.lifecycle.manually_stopped && has_run,
+            is_health_early: is_running && state.early_success.is_some(),
             restarts: restarted_after.map(|exit| exit.to_restarts(state.lifecycle.restarts)),
             ..details(core, &record, is_running, has_run)
         },
         state: state.lifecycle.phase.state(),
-        health: state.health.filter(|_| is_running),
+        health: (state.health.filter(|_| is_running))
+            .map(|regular| health::reported(regular, state.early_success)),
         restart_count: state.lifecycle.restarts,
         mounts: record
             .mounts
@@ -95,6 +97,8 @@ fn details(core: &Core, record: &ContainerRecord, is_running: bool, has_run: boo
         next_run: None,
         restarts: None,
         is_stopped: false,
+        is_health_early: false,
+        is_listening: false,
     }
 }
 

@@ -3,28 +3,22 @@
 //! A probe that the daemon could not run says nothing about the container, which then keeps its status.
 
 use std::convert::Infallible;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
 
-use orc_base::duty::{Problem, has_overslept, supervise};
+use orc_base::duty::{Problem, supervise};
 use orc_base::fs::Durability;
-use orc_base::{Error, Kind, Result, Time};
-use orc_host::container::Probe;
+use orc_base::{Kind, Result, Time};
+use orc_host::container::{HealthStatus, Probe};
 use orc_host::event::Origin;
-use orc_host::exec::ExecSpec;
-use tokio::io::AsyncReadExt;
+use tokio::time::Instant;
 
+use crate::container::early_probes::EarlyProbes;
 use crate::container::handle::{ContainerHandle, Run};
-use crate::container::health::{self, MAX_OUTPUT_BYTES, ProbeConfig};
+use crate::container::health::{self, ProbeConfig};
 use crate::container::lifecycle::Phase;
-use crate::container::process_tree;
+use crate::container::probe_process::execute;
 use crate::core::{Core, DeferredAction};
-use crate::stdio::pipes::Reader;
-use crate::stdio::run_exec::{self, exec_action};
-
-/// How long to wait for a killed probe to exit.
-const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::stdio::run_exec::exec_action;
 
 /// Probes a running container until the future is dropped. Without a health check it stays pending. An
 /// adopted container continues from its stored health.
@@ -53,12 +47,25 @@ async fn probe_repeatedly(
     config: &ProbeConfig,
     started_at: Time,
 ) -> Infallible {
-    let mut health = container.state().health.unwrap_or_else(health::starting);
-    container.set_health(Some(health.clone()));
+    let stored = container.state();
+    let mut health = stored.health.unwrap_or_else(health::starting);
+    let mut is_early = stored.early_success.is_some();
+    container.set_health(health.clone(), stored.early_success);
+    let mut early = EarlyProbes::new(core, container, config).filter(|_| !is_early);
     let mut problem = None;
     loop {
-        let delay = health::next_probe_delay(&health, started_at, core.now(), config);
-        tokio::time::sleep(delay).await;
+        let due =
+            Instant::now() + health::next_probe_delay(&health, started_at, core.now(), config);
+        early.take_if(|_| health.status != HealthStatus::Starting);
+        if let Some(probes) = &mut early
+            && let Some(success) = probes.run_until(due, run).await
+        {
+            (early, is_early) = (None, true);
+            container.set_health(health.clone(), Some(success));
+            announce(core, container, HealthStatus::Healthy);
+            container.save_or_warn(&core.store, Durability::Process);
+        }
+        tokio::time::sleep_until(due).await;
         if !matches!(container.phase(), Phase::Running { paused: false, .. }) {
             continue;
         }
@@ -73,15 +80,11 @@ async fn probe_repeatedly(
         };
         problem = None;
         let next = health::apply_probe(&health, probe, started_at, config);
-        let changed = next.status != health.status;
+        let changed = std::mem::take(&mut is_early) || next.status != health.status;
         health = next;
-        container.set_health(Some(health.clone()));
+        container.set_health(health.clone(), None);
         if changed {
-            core.emit(
-                container,
-                format!("health_status: {}", health.status.as_str()),
-                &[],
-            );
+            announce(core, container, health.status);
         }
         container.save_or_warn(&core.store, Durability::Process);
         if container.should_restart_unhealthy() {
@@ -92,6 +95,14 @@ async fn probe_repeatedly(
             return std::future::pending().await;
         }
     }
+}
+
+fn announce(core: &Core, container: &ContainerHandle, status: HealthStatus) {
+    core.emit(
+        container,
+        format!("health_status: {}", status.as_str()),
+        &[],
+    );
 }
 
 /// Fails if the daemon could not run the probe.
@@ -111,7 +122,7 @@ async fn run_once(
             &id,
         );
     }
-    let result = match execute(core, container, run, config).await {
+    let result = match execute(core, container, run, &config.command, config.timeout).await {
         Ok((Some(code), output)) => Ok((code, health::truncate_output(&output))),
         Ok((None, output)) => {
             let limit = orc_base::units::format_duration(config.timeout);
@@ -135,82 +146,4 @@ async fn run_once(
         exit_code,
         output: result?.1,
     })
-}
-
-/// Runs one probe. Returns its exit code (`None` if it timed out and was killed) and the start of its output.
-async fn execute(
-    core: &Core,
-    container: &ContainerHandle,
-    run: &Run,
-    config: &ProbeConfig,
-) -> Result<(Option<i32>, Vec<u8>)> {
-    let exec_spec = ExecSpec {
-        command: config.command.clone(),
-        stdout: true,
-        stderr: true,
-        ..ExecSpec::default()
-    };
-    let mut exec = run_exec::spawn(core, container, run, &exec_spec).await?;
-    let deadline = tokio::time::Instant::now() + config.timeout;
-    let (stdout, stderr) = (exec.stdout.take(), exec.stderr.take());
-    let mut output = Vec::new();
-    let collect = collect_output(stdout, stderr, &mut output);
-    let result = tokio::time::timeout_at(deadline, async {
-        tokio::pin!(collect);
-        tokio::select! {
-            code = exec.wait() => {
-                // The probe's own output is already in the pipes. Do not wait for output from its
-                // descendants.
-                let _ = tokio::time::timeout(Duration::from_millis(5), collect).await;
-                code
-            }
-            _ = &mut collect => exec.wait().await,
-        }
-    })
-    .await;
-    match result {
-        Ok(code) => Ok((Some(code), output)),
-        Err(_) => {
-            let was_stalled = has_overslept(deadline);
-            process_tree::kill(core, container.id(), &exec).await;
-            // A process in uninterruptible sleep cannot be killed; leave it to the kernel.
-            let _ = tokio::time::timeout(KILL_TIMEOUT, exec.wait()).await;
-            if was_stalled {
-                return Err(Error::unavailable("the daemon was stalled"));
-            }
-            Ok((None, output))
-        }
-    }
-}
-
-/// Reads both streams to EOF, keeping only the start of the output.
-async fn collect_output(
-    stdout: Option<OwnedFd>,
-    stderr: Option<OwnedFd>,
-    output: &mut Vec<u8>,
-) -> Result<()> {
-    let mut stdout = stdout.map(Reader::new).transpose()?;
-    let mut stderr = stderr.map(Reader::new).transpose()?;
-    let (mut stdout_buffer, mut stderr_buffer) = ([0; 4096], [0; 4096]);
-    while stdout.is_some() || stderr.is_some() {
-        let (count, bytes, fd) = tokio::select! {
-            count = read(&mut stdout, &mut stdout_buffer) => (count, &stdout_buffer, 1),
-            count = read(&mut stderr, &mut stderr_buffer) => (count, &stderr_buffer, 2),
-        };
-        if count == 0 && fd == 1 {
-            stdout = None;
-        } else if count == 0 {
-            stderr = None;
-        }
-        let remaining = (MAX_OUTPUT_BYTES + 1).saturating_sub(output.len());
-        output.extend_from_slice(&bytes[..count.min(remaining)]);
-    }
-    Ok(())
-}
-
-async fn read(source: &mut Option<Reader>, buffer: &mut [u8]) -> usize {
-    match source {
-        Some(source) => source.read(buffer).await.unwrap_or(0),
-        None => std::future::pending().await,
-    }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use orc_base::{Error, Id, Name, Result, Time};
 use orc_host::container::sandbox::SandboxSpec;
-use orc_host::container::{ContainerSpec, Health, Mount};
+use orc_host::container::{ContainerSpec, Health, Mount, Probe};
 use orc_host::network::{EndpointSpec, NetworkSpec};
 use orc_host::volume::Volume;
 use orc_net::model::{Network, Sandbox};
@@ -123,6 +123,9 @@ pub(crate) struct StateRecord {
     pub sandbox: Option<Sandbox>,
     /// The health status, while the container runs and if it has a health check.
     pub health: Option<Health>,
+    /// An early probe that has passed since the last regular one. `health` is still `starting` then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub early_success: Option<Probe>,
 }
 
 impl StateRecord {
@@ -133,6 +136,7 @@ impl StateRecord {
             lifecycle: Lifecycle::new(),
             sandbox: None,
             health: None,
+            early_success: None,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod conntrack;
 pub mod interfaces;
+pub mod listeners;
 pub(crate) mod netlink;
 pub(crate) mod netns;
 pub(crate) mod nft;

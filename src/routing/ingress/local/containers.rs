@@ -240,6 +240,11 @@ pub(super) fn is_ready(container: &Container) -> bool {
             .is_none_or(|health| health.status == HealthStatus::Healthy)
 }
 
+/// Whether a new container is ready by the regular probes of its check, so that it may displace an old one.
+pub(super) fn is_proven(container: &Container) -> bool {
+    is_ready(container) && !container.details.is_health_early
+}
+
 /// Whether the container is expected to accept connections soon. A crash-looping container is not.
 pub(super) fn is_starting(container: &Container, now: Time) -> bool {
     match (&container.state, &container.health) {

@@ -7,7 +7,7 @@ use orc_host::container::{Container, HealthStatus, State};
 use orc_host::ingress::CanaryState;
 use orc_host::ingress::replacement::{LABEL, RESUMABLE, final_name, is_pending, replaces};
 
-use crate::local::containers::{is_ready, version};
+use crate::local::containers::{is_proven, version};
 
 /// Containers are identified by ID.
 #[derive(Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(super) fn next_step(containers: &[&Container], canary: Option<&CanaryState>)
     }
     let has_passed = canary == Some(&CanaryState::Promoted)
         || containers.iter().any(|container| {
-            !is_pending(container) && is_ready(container) && version(container) == version(new)
+            !is_pending(container) && is_proven(container) && version(container) == version(new)
         });
     let is_resumable = new
         .spec
@@ -67,7 +67,7 @@ pub(super) fn next_step(containers: &[&Container], canary: Option<&CanaryState>)
         Some(CanaryState::Testing(_)) if !has_passed => None,
         // Without a canary analysis no older version is running: the client disconnected after stopping the
         // last old replica.
-        _ => is_ready(new).then(|| Step::Retire(old.id.clone())),
+        _ => is_proven(new).then(|| Step::Retire(old.id.clone())),
     }
 }
 

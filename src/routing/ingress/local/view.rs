@@ -9,7 +9,7 @@ use orc_host::ingress::settings::RouteSettings;
 
 use crate::builder::{Builder, CanaryGroup, Owner, Replicas, Services};
 use crate::canary::CanaryAnalysis;
-use crate::local::containers::{Containers, is_ready, is_starting, keeps_routes_active};
+use crate::local::containers::{Containers, is_proven, is_ready, is_starting, keeps_routes_active};
 use crate::local::proxy::Proxy;
 use crate::local::store::Records;
 
@@ -87,7 +87,7 @@ impl<'a> View<'a> {
             analysis.evaluate(
                 settings,
                 upstream_traffic(proxy, name, &id),
-                newest.iter().any(|container| is_ready(container)),
+                newest.iter().any(|container| is_proven(container)),
                 self.now,
             );
             if analysis.state != CanaryState::Promoted {

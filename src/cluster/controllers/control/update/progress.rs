@@ -138,7 +138,8 @@ pub(super) fn evaluate(
             task: first.uid().to_owned(),
         };
     }
-    let healthy = |pod: &&&Arc<Pod>| pods::is_ready(pod) || pods::is_retained_success(pod);
+    let healthy =
+        |pod: &&&Arc<Pod>| pods::proven_since(pod).is_some() || pods::is_retained_success(pod);
     let healthy: Vec<_> = progress.new.iter().filter(healthy).collect();
     // Tolerated failures count as finished tasks.
     if healthy.len() + failed.len() < progress.desired || progress.old > 0 {
@@ -146,7 +147,7 @@ pub(super) fn evaluate(
     }
     let since = healthy
         .iter()
-        .filter_map(|pod| pods::ready_since(pod))
+        .filter_map(|pod| pods::proven_since(pod))
         .max();
     match since.map(|since| since.plus(policy.monitor)) {
         Some(end) if end > now => Evaluation::InProgress {
@@ -190,8 +191,8 @@ fn is_within_monitor_period(
     let mut conditions = conditions.into_iter().flatten();
     let ready = conditions.find(|condition| condition.type_ == "Ready");
     let since = ready.and_then(|condition| condition.last_transition_time.as_ref());
-    let was_never_ready = ready.is_none_or(|condition| condition.status != "True")
-        && since.is_none_or(|since| from_kube(since) <= start);
+    let was_never_ready =
+        pods::proven_since(pod).is_none() && since.is_none_or(|since| from_kube(since) <= start);
     was_never_ready || terminated.since(start) <= policy.monitor
 }
 
