@@ -25,10 +25,11 @@ use crate::forward::splice;
 
 const DAEMON: &str = "orc:0";
 const MAX_STREAMS: u32 = 1000;
-/// The HTTP/2 flow-control window of one tunneled connection.
-const STREAM_WINDOW: u32 = 1 << 20;
-/// Large enough for all streams, so that an unread stream does not stall the others.
-const TOTAL_WINDOW: u32 = MAX_STREAMS * STREAM_WINDOW;
+/// The HTTP/2 flow-control window of one tunneled connection. It is renewed when half of it is used, and that half must
+/// not be less than the 2 MiB of OpenSSH's own window.
+const STREAM_WINDOW: u32 = 4 << 20;
+/// The most that HTTP/2 allows, so that unread streams do not stall the others.
+const TOTAL_WINDOW: u32 = i32::MAX.unsigned_abs();
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The client's end. Clones share the stream.

@@ -125,6 +125,13 @@ impl TargetView<'_> {
 
     /// The project's containers, including at least those of `services`. Their IDs are valid on [`Self::host`].
     pub async fn containers(self, services: &[String]) -> Result<Vec<Container>> {
+        if let (Location::Host, [service]) = (self.location, services) {
+            let mut filter = ContainerFilter::labelled(labels::PROJECT, &self.project.name);
+            filter
+                .labels
+                .push((labels::SERVICE.into(), Some(service.clone())));
+            return self.host.list_containers(&filter).await;
+        }
         let mut containers = self.reported_containers().await?;
         if self.location == Location::Host {
             return Ok(containers);

@@ -8,6 +8,7 @@ mod changes;
 mod config;
 mod converge;
 mod down;
+mod early;
 mod environments;
 mod errors;
 mod explain;

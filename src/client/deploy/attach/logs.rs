@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use orc_base::{Kind, Result, Time};
 use orc_compose::state::names;
 use orc_host::container::ContainerFilter;
@@ -14,6 +14,9 @@ use orc_terminal::prefix::Prefixes;
 use crate::attach::follow::{LogFollower, Mode, ServiceSelection};
 use crate::containers;
 use crate::context::ProjectContext;
+
+/// How many logs are opened at once, since each takes two round trips over SSH.
+const MAX_OPENING: usize = 64;
 
 /// Shows the logs of `services`, or of all. `index` selects one replica. All lines go to standard
 /// output.
@@ -46,9 +49,11 @@ pub async fn show(
             .map(|container| names::display(container, project))
             .collect();
         names.iter().for_each(|name| prefixes.add(name));
+        let requests = Vec::from_iter(containers.iter().map(|item| host.logs(&item.id, options)));
+        let opened: Vec<_> = stream::iter(requests).buffered(MAX_OPENING).collect().await;
         let mut logs = Vec::new();
-        for (container, name) in containers.iter().zip(names) {
-            match host.logs(&container.id, options).await {
+        for (lines, name) in opened.into_iter().zip(names) {
+            match lines {
                 Ok(lines) => logs.push(Log { name, lines }),
                 Err(error) if error.kind() == Kind::Unsupported => {
                     out::warning(&format!("cannot read the logs of {name}: {error}"));
