@@ -383,7 +383,7 @@ target/bench/bench:
 	$(CARGO) build --profile $(PROFILE) --locked --package orc --package orc-bench --bin bench
 	install -D $(or $(CARGO_TARGET_DIR),target)/$(PROFILE:dev=debug)/bench $@
 
-bench: needs-bench deps-bench images $(PEERS) $(ORC) target/bench/bench ## Runs the benchmarks, and writes the tables of docs/reference/benchmarks.md
+bench: needs-bench deps-bench app-images $(PEERS) $(ORC) target/bench/bench ## Runs the benchmarks, and writes the tables of docs/reference/benchmarks.md
 	PATH="$(PEERS)/bin:$$PATH" benches/all.sh $(ORC)
 
 deny: needs-deny ## Checks the licences, sources, bans and security advisories of all dependencies

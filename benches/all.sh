@@ -9,8 +9,9 @@ export ORC_BIN
 cd "$(dirname "$0")/.."
 # A capitalized word is the heading of the next table.
 benchmarks=(
-    Containers host-{run,attach,compose,memory} rootless compose-{projects,config,durability} dns
+    Containers host-{stack,run,attach,compose,memory} rootless compose-{projects,config,durability} dns
     Images host-{pull,rebuild}
+    Sweep host-sweep
     Backups backup
     Routes proxy cluster-{wake,overlay}
     Dashboard dashboard

@@ -36,11 +36,16 @@ compare_pulls() { # NAME TITLE DIRECTORY...
     done
 }
 
-part_pull() {
+# Sets `registry` to its process ID.
+start_registry() {
     echo "{version: 0.1, storage: {filesystem: {rootdirectory: $DISK/registry}}, http: {addr: '$REGISTRY'}}" >registry.yaml
     docker-registry serve registry.yaml &>registry.log &
-    local registry=$!
+    registry=$!
     measure first curl --retry 10 --retry-connrefused "http://$REGISTRY/v2/"
+}
+
+part_pull() {
+    start_registry
     podman --version
     compare_pulls large 'one layer of programs' bin
     compare_pulls small 'three layers of small files' local/lib local/node_modules share
