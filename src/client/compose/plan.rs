@@ -16,6 +16,7 @@ mod down;
 pub mod early;
 pub(crate) mod graph;
 pub mod handover;
+pub(crate) mod head_start;
 pub(crate) mod hooks;
 mod host;
 mod images;

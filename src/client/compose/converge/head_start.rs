@@ -6,7 +6,7 @@ use orc_base::Kind;
 use orc_host::Host;
 use parking_lot::Mutex;
 
-use crate::plan::{Operation, Plan, early};
+use crate::plan::{Operation, Plan, head_start};
 use crate::state::deployed::Deployed;
 use crate::state::task_containers;
 
@@ -17,7 +17,7 @@ pub(super) struct Starts(Mutex<BTreeMap<usize, bool>>);
 impl Starts {
     /// Records that `step` has succeeded. Until then, its name may be that of the container that it replaces.
     pub(super) fn record(&self, step: &Operation) {
-        if early::started(&step.action).is_some() {
+        if head_start::started(&step.action).is_some() {
             self.0.lock().insert(step.id, false);
         }
     }
@@ -33,14 +33,14 @@ pub(crate) struct HeadStart<'a> {
 impl HeadStart<'_> {
     /// `cluster` has the tasks, for a plan of cluster steps.
     pub(super) async fn is_over(&self, host: &dyn Host, cluster: Option<&Deployed>) -> bool {
-        for step in early::head_start(self.plan, self.wait) {
-            let name = early::started(&step.action).unwrap_or_default();
+        for step in head_start::steps(self.plan, self.wait) {
+            let name = head_start::started(&step.action).unwrap_or_default();
             let known = self.starts.0.lock().get(&step.id).copied();
             let is_ready = match (known, cluster) {
                 (None | Some(true), _) => known.is_some(),
                 (_, Some(deployed)) => is_service_ready(host, deployed, name).await,
                 (_, None) => match host.inspect_container(name).await {
-                    Ok(container) => early::is_ready(&container),
+                    Ok(container) => head_start::is_ready(&container),
                     // The plan has removed a hook's container, or has renamed one that it found ready.
                     Err(error) => error.kind() == Kind::NotFound,
                 },
@@ -70,5 +70,5 @@ async fn is_service_ready(host: &dyn Host, deployed: &Deployed, name: &str) -> b
         .iter()
         .map(|task| task_containers::from_task(deployed, service, task));
     let containers = task_containers::inspect_all(host, reported.collect()).await;
-    containers.iter().all(early::is_ready)
+    containers.iter().all(head_start::is_ready)
 }

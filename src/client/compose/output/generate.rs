@@ -7,7 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orc_host::container::{Container, Mount, NamespaceMode, NetworkMode, RestartPolicy};
+use orc_host::container::{
+    Container, EARLY_PROBES_LABEL, LATE_BINDS_LABEL, Mount, NamespaceMode, NetworkMode,
+    RESERVED_ADDRESSES_LABEL, RestartPolicy,
+};
 use orc_host::image::{Healthcheck, ImageConfig};
 use orc_host::network::PortBinding;
 use serde_json::{Map, Value, json};
@@ -483,7 +486,12 @@ fn is_anonymous(name: &str) -> bool {
 
 /// Whether a label is internal to Compose, Docker Desktop or orc.
 fn is_tool_label(key: &str) -> bool {
-    ["com.docker.compose.", "desktop.docker.io", "orc.compose."]
-        .iter()
-        .any(|prefix| key.starts_with(prefix))
+    let prefixes = ["com.docker.compose.", "desktop.docker.io", "orc.compose."];
+    prefixes.iter().any(|prefix| key.starts_with(prefix))
+        || [
+            EARLY_PROBES_LABEL,
+            LATE_BINDS_LABEL,
+            RESERVED_ADDRESSES_LABEL,
+        ]
+        .contains(&key)
 }

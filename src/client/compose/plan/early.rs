@@ -2,16 +2,15 @@
 //!
 //! Two things depend on the time until the first regular probe. A replacement that crashes within it fails its release,
 //! so only a regular probe judges one. And a container that was merely started has that time to get ready, so an early
-//! probe releases a dependant only once the containers with such a [head start](head_start) are ready too.
+//! probe releases a dependant only once the containers with such a head start are ready too.
 
 use std::time::Duration;
 
-use orc_host::container::{Container, EARLY_PROBES_LABEL, HealthStatus, State};
+use orc_host::container::{Container, EARLY_PROBES_LABEL, State};
 
 use crate::model::Project;
-use crate::plan::cluster_action::ClusterAction;
-use crate::plan::compare::{has_completed, meets_condition};
-use crate::plan::{Action, Operation, Plan, WaitCondition};
+use crate::plan::WaitCondition;
+use crate::plan::compare::meets_condition;
 
 /// The value of [`EARLY_PROBES_LABEL`] on a container that replaces another.
 pub(super) const REPLACEMENT: &str = "replacement";
@@ -24,7 +23,7 @@ const START_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EarlyProbes {
     /// How long the wait takes at least with Docker's timing.
-    first_regular: Duration,
+    pub(super) first_regular: Duration,
 }
 
 impl EarlyProbes {
@@ -67,60 +66,4 @@ pub(crate) fn passes(container: &Container, until: WaitCondition, accepts_early:
         || accepts_early
             && container.details.is_health_early
             && matches!(container.state, State::Running { .. })
-}
-
-/// Whether a container no longer needs its head start.
-pub(crate) fn is_ready(container: &Container) -> bool {
-    match &container.health {
-        Some(health) => health.status == HealthStatus::Healthy,
-        None => {
-            container.details.is_listening
-                || container.details.next_run.is_some()
-                || has_completed(container)
-        }
-    }
-}
-
-/// The steps that start something before `wait` would end with Docker's timing.
-pub(crate) fn head_start<'p>(plan: &'p Plan, wait: &Operation) -> Vec<&'p Operation> {
-    if least_duration(&wait.action).is_zero() {
-        return Vec::new();
-    }
-    let mut ends: Vec<Duration> = Vec::new();
-    for step in plan.operations() {
-        let start = step.after.iter().map(|earlier| ends[*earlier]).max();
-        ends.push(start.unwrap_or_default() + least_duration(&step.action));
-    }
-    let steps = plan.operations().iter();
-    steps
-        .filter(|step| started(&step.action).is_some() && ends[step.id] < ends[wait.id])
-        .collect()
-}
-
-/// The container or the service that a step starts.
-pub(crate) fn started(action: &Action) -> Option<&str> {
-    match action {
-        Action::StartContainer { name } | Action::RestartContainer { name, .. } => Some(name),
-        Action::Cluster(action) => match &**action {
-            ClusterAction::Create(spec)
-            | ClusterAction::Update(spec)
-            | ClusterAction::Start(spec) => Some(&spec.name),
-            _ => None,
-        },
-        _ => None,
-    }
-}
-
-/// Zero for everything but the wait for a healthy dependency.
-fn least_duration(action: &Action) -> Duration {
-    let (until, early) = match action {
-        Action::Wait { until, early, .. } => (Some(*until), *early),
-        Action::Cluster(action) => match &**action {
-            ClusterAction::Wait(wait) => (wait.until, wait.early),
-            _ => (None, None),
-        },
-        _ => (None, None),
-    };
-    let early = early.filter(|_| until == Some(WaitCondition::Healthy));
-    early.map_or(Duration::ZERO, |early| early.first_regular)
 }

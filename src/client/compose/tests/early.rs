@@ -1,12 +1,12 @@
 //! Which waits end on an early health probe, and what else they wait for.
 
 use super::support::{fake_host, plan_of, project, project_up, up};
-use crate::plan::{Action, Goal, Plan, Up, early};
+use crate::plan::{Action, Goal, Plan, Up, head_start};
 
 /// One line for each wait: the containers with a head start, or `regular`.
 fn waits(plan: &Plan) -> Vec<String> {
     let describe = |step| {
-        let starts = early::head_start(plan, step).into_iter();
+        let starts = head_start::steps(plan, step).into_iter();
         let mut names = Vec::from_iter(starts.filter_map(|start| start.service.as_deref()));
         names.sort_unstable();
         names.join(" ")
@@ -68,7 +68,7 @@ services:
 #[tokio::test]
 async fn a_replacement_needs_a_regular_probe() {
     let host = fake_host();
-    project_up(&host, "services: {old: {image: busybox}}").await;
+    project_up(&host, "services: {old: {image: busybox, command: sleep 1}}").await;
     let changed =
         project("services: {old: {image: busybox, command: httpd}, new: {image: busybox}}");
     let goal = Goal::Up(Up {
