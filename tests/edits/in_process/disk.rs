@@ -184,10 +184,25 @@ impl ProjectFiles for Disk {
 
 partly! { VolumeData for Disk, unused {
         retain_volume(&str, &BTreeMap<String, String>) -> ();
-        replica_manifest(&str) -> Stream<Bytes>;
-        volume_changes(&str, Stream<Bytes>) -> Stream<Bytes>;
-        update_replica(&str, Stream<Bytes>, bool) -> ();
-        commit_replica(&str, &VolumeSpec) -> ();
+    }
+
+    async fn replica_manifest(&self, _: &str) -> Result<Stream<Bytes>> {
+        Ok(stream::empty().boxed())
+    }
+
+    /// The changes are always the whole volume.
+    async fn volume_changes(&self, name: &str, _: Stream<Bytes>) -> Result<Stream<Bytes>> {
+        self.export_volume(name).await
+    }
+
+    async fn update_replica(&self, replica: &str, changes: Stream<Bytes>, _: bool) -> Result<()> {
+        self.fill_replica(replica, changes).await
+    }
+
+    async fn commit_replica(&self, replica: &str, spec: &VolumeSpec) -> Result<()> {
+        self.host.create_volume(spec).await?;
+        let directory = self.directory(&Source::volume(&spec.name)).await?;
+        Ok(std::fs::rename(self.data_root.join(replica), directory)?)
     }
 
     async fn export_volume(&self, name: &str) -> Result<Stream<Bytes>> {

@@ -173,14 +173,14 @@ impl Cluster {
                     .await?,
             ));
         }
-        let (node, containers) = workers
+        let (node, _) = workers
             .into_iter()
             .max_by_key(|(_, found)| found.len())
             .expect("a worker");
         self.agents.lock()[node].abort();
-        for container in containers {
-            self.disks[node].host.exit(&container.id, 255)?;
-        }
+        // Its workers end a little later, and must not report the exits.
+        self.settle().await;
+        self.disks[node].host.reboot();
         sleep(Duration::from_secs(20)).await;
         let mut nodes = self.nodes().await?.into_iter();
         assert!(
