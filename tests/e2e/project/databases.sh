@@ -64,7 +64,11 @@ for _ in range(10**6):
 expect t sql 'select count(*) > 100 from pgbench_history'
 
 if [ "$TARGET" = host ]; then
-    [ -z "${LONG:-}" ] || AWS_SECRET_ACCESS_KEY=wrong has AWS_SECRET_ACCESS_KEY orc backup create
+    if [ -n "${LONG:-}" ]; then
+        # The daemon has the project's key. The shell's counts only for a repository that the command names.
+        AWS_SECRET_ACCESS_KEY=wrong quiet orc backup create
+        AWS_SECRET_ACCESS_KEY=wrong has AWS_SECRET_ACCESS_KEY orc backup ls --repository "$RESTIC_REPOSITORY" --password-file "$RESTIC_PASSWORD_FILE"
+    fi
     for _ in $(seq "${BACKUPS:-1}"); do
         sql checkpoint &
         echo "$(counts) $(orc backup create 2>>log)" >>backups

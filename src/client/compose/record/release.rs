@@ -147,7 +147,7 @@ impl Record {
             }
             return;
         }
-        revision.repeats = !latest.outcome.is_good()
+        revision.repeats = (!latest.outcome.is_good() || revision.by == "restore")
             && self
                 .good()
                 .next()

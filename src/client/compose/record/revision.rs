@@ -37,7 +37,7 @@ pub struct Revision {
     /// It has succeeded, and the first verdict about its services is still to come.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub is_watched: bool,
-    /// It returned to the previous good revision after a failure, so the two are one state.
+    /// It returned to the previous good revision after a failure, or restored only its data, so the two are one state.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub repeats: bool,
     /// It may lack something that readiness does not show, such as a `post_start` hook, so it is never `recovered`.

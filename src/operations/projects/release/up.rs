@@ -125,7 +125,9 @@ pub(super) async fn fail_late(
     began: Time,
     error: Error,
 ) -> Error {
-    let is_own = |latest: &Revision| latest.time >= began && (!latest.repeats || options.rollback);
+    let is_own = |latest: &Revision| {
+        latest.time >= began && (!latest.repeats || options.rollback || options.is_restore)
+    };
     match amend(context, is_own, mark_failed).await {
         Some(_) => error,
         // Nothing has changed, so a rollback must not undo the release before.
