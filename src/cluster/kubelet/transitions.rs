@@ -106,10 +106,12 @@ impl PodState {
                 // If a container was created, its exit status determines the restart backoff.
                 match attempt {
                     Some(attempt) => {
+                        // A forced restart stays due until it has happened.
                         if result.is_err() {
                             self.transient.failed_starts.insert(attempt.id.clone());
+                        } else {
+                            self.transient.forced_restarts.remove(&attempt.id);
                         }
-                        self.transient.forced_restarts.remove(&attempt.id);
                         self.observe(attempt, now);
                         None
                     }
