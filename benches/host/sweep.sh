@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2016 # Another shell expands the commands.
-# The part `sweep`: the commands that orc shares with Docker and Compose, on small and large inputs, locally and over SSH.
+# The part `sweep`: commands that orc shares with Docker and Compose, on small and large inputs, locally and over SSH.
 # The log has every ratio, and the report the five worst.
 
 # COMMAND and PREPARATION are lines for bash, in which $E is the client and $N the round.
