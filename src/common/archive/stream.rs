@@ -1,6 +1,6 @@
 //! Decompresses, hashes and unpacks a layer in a pipeline of three threads.
 //!
-//! One thread reads and decompresses, one hashes the uncompressed bytes, and the calling thread unpacks.
+//! One thread reads and decompresses, one hashes the uncompressed bytes of a layer, and the calling thread unpacks.
 //! Chunks are recycled between them, so memory use stays at a few chunks for any layer. Nothing is copied on
 //! the way: the decoder reads from the source's buffer, and its output is hashed and written from the same
 //! chunk. The first error stops all three threads. The digest covers the whole uncompressed stream, including
@@ -60,30 +60,52 @@ pub fn with_uncompressed<T>(
     limits: &Limits,
     monitor: &StreamMonitor,
     work: impl FnOnce(&mut UncompressedReader) -> Result<T>,
-) -> Result<(T, StreamSummary)> {
+) -> Result<T> {
     let source = BufReader::with_capacity(CHUNK_BYTES, source);
-    with_uncompressed_buffered(source, limits, monitor, work)
+    let (output, _) = decode_for(source, limits, monitor, None, channel(), work)?;
+    Ok(output)
 }
 
-/// Like [`with_uncompressed`], for a source that is already buffered.
-pub fn with_uncompressed_buffered<T>(
+/// Like [`with_uncompressed`], and also hashes the bytes.
+pub fn with_uncompressed_hashed<T>(
     source: impl BufRead + Send,
     limits: &Limits,
     monitor: &StreamMonitor,
     work: impl FnOnce(&mut UncompressedReader) -> Result<T>,
 ) -> Result<(T, StreamSummary)> {
-    let (chunks_in, chunks) = sync_channel(CHUNKS_IN_FLIGHT);
     let (hash_in, to_hash) = sync_channel::<Chunk>(CHUNKS_IN_FLIGHT);
-    let (recycler, recycled) = channel();
-    let hash_recycler = recycler.clone();
+    let buffers = channel();
+    let recycler = buffers.0.clone();
     std::thread::scope(|scope| {
-        let hash = spawn(scope, "hash", move || hash(&to_hash, &hash_recycler))?;
+        let hash = spawn(scope, "hash", move || hash(&to_hash, &recycler))?;
+        let decoded = decode_for(source, limits, monitor, Some(hash_in), buffers, work);
+        let (digest, bytes) = hash.join().map_err(|_| thread_panicked())?;
+        let (output, compression) = decoded?;
+        let summary = StreamSummary {
+            compression,
+            digest,
+            bytes,
+        };
+        Ok((output, summary))
+    })
+}
+
+fn decode_for<T>(
+    source: impl BufRead + Send,
+    limits: &Limits,
+    monitor: &StreamMonitor,
+    hash: Option<SyncSender<Chunk>>,
+    (recycler, recycled): (Sender<Vec<u8>>, Receiver<Vec<u8>>),
+    work: impl FnOnce(&mut UncompressedReader) -> Result<T>,
+) -> Result<(T, Compression)> {
+    let (chunks_in, chunks) = sync_channel(CHUNKS_IN_FLIGHT);
+    std::thread::scope(|scope| {
         let decode = spawn(scope, "decode", move || {
             let decoder = DecodeThread {
                 limits,
                 monitor,
                 out: &chunks_in,
-                hash: &hash_in,
+                hash: hash.as_ref(),
                 recycled: &recycled,
             };
             decoder.run(source)
@@ -97,15 +119,7 @@ pub fn with_uncompressed_buffered<T>(
         let output = work(&mut uncompressed);
         drop(uncompressed);
         let decoded = decode.join().map_err(|_| thread_panicked())?;
-        let (digest, bytes) = hash.join().map_err(|_| thread_panicked())?;
-        let output = output?;
-        let compression = decoded?;
-        let summary = StreamSummary {
-            compression,
-            digest,
-            bytes,
-        };
-        Ok((output, summary))
+        Ok((output?, decoded?))
     })
 }
 
@@ -144,7 +158,7 @@ struct DecodeThread<'a> {
     limits: &'a Limits,
     monitor: &'a StreamMonitor,
     out: &'a SyncSender<Result<Chunk>>,
-    hash: &'a SyncSender<Chunk>,
+    hash: Option<&'a SyncSender<Chunk>>,
     recycled: &'a Receiver<Vec<u8>>,
 }
 
@@ -198,7 +212,9 @@ impl DecodeThread<'_> {
                 return Err(Error::new(Kind::Timeout, "unpacking was cancelled"));
             }
             let chunk = Arc::new(buffer);
-            let _ = self.hash.send(chunk.clone());
+            if let Some(hash) = self.hash {
+                let _ = hash.send(chunk.clone());
+            }
             if self.out.send(Ok(chunk)).is_err() {
                 return Ok(compression);
             }
@@ -323,7 +339,7 @@ mod tests {
 
     fn run(source: impl Read + Send, limits: &Limits) -> Result<(Vec<u8>, StreamSummary)> {
         let monitor = StreamMonitor::default();
-        with_uncompressed(source, limits, &monitor, |stream| {
+        with_uncompressed_hashed(BufReader::new(source), limits, &monitor, |stream| {
             let mut all = Vec::new();
             stream.read_to_end(&mut all).map_err(from_io_error)?;
             Ok(all)

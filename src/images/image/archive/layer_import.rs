@@ -41,7 +41,6 @@ pub(crate) fn import_layer(ingest: &Ingest, mut source: impl Read + Send) -> Res
             stream::with_uncompressed(source, &limits, &StreamMonitor::default(), |plain| {
                 store_and_unpack(ingest, plain, Compression::None)
             })
-            .map(|(layer, _)| layer)
         }
     }
 }

@@ -76,7 +76,7 @@ struct ArchiveFiles {
 /// Stores every file of the archive.
 fn read_archive(content: &Content, tar: impl Read + Send, limits: Limits) -> Result<ArchiveFiles> {
     let watch = StreamMonitor::default();
-    let (files, _) = stream::with_uncompressed(tar, &limits, &watch, |stream| {
+    stream::with_uncompressed(tar, &limits, &watch, |stream| {
         let mut reader = Reader::new(stream);
         let mut files = ArchiveFiles::default();
         let mut count = 0;
@@ -96,8 +96,7 @@ fn read_archive(content: &Content, tar: impl Read + Send, limits: Limits) -> Res
                 "missing end-of-archive marker: the archive is truncated",
             )),
         }
-    })?;
-    Ok(files)
+    })
 }
 
 fn store_entry(

@@ -47,10 +47,9 @@ pub fn unpack(
     options: &mut Options<'_>,
 ) -> Result<Unpacked> {
     let (limits, monitor) = (options.limits, options.monitor);
-    let (written, stream) =
-        stream::with_uncompressed_buffered(source, &limits, monitor, |stream| {
-            write(stream, directory, options)
-        })?;
+    let (written, stream) = stream::with_uncompressed_hashed(source, &limits, monitor, |stream| {
+        write(stream, directory, options)
+    })?;
     Ok(Unpacked { stream, written })
 }
 
