@@ -13,7 +13,7 @@ jobs:
     timeout-minutes: 360
     container:
       # Pinned, because a newer clippy has new warnings, and warnings fail the build.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init --cgroupns=host
       # The tests mount overlayfs there, whose upper directory cannot be on overlayfs.
       volumes: [/tmp, /var/tmp]
@@ -21,6 +21,8 @@ jobs:
       - uses: actions/checkout@v6
         # `make upgrade` builds earlier releases.
         with: {fetch-depth: 0, persist-credentials: false}
+      - uses: actions/setup-node@v6
+        with: {node-version: 26}
       - uses: mamba-org/setup-micromamba@v2
         with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - name: Set up

@@ -21,6 +21,7 @@ for requirement; do
     clippy | rustfmt) "$cargo" "${name#rust}" --version || needs "$name: run \`rustup component add $name\`" ;;
     nightly) rustup run nightly rustc --version || needs "nightly Rust: run \`rustup toolchain install nightly\`" ;;
     cargo-*) "$cargo" "${name#cargo-}" --version || needs "$name: run \`cargo install --locked $name\`" ;;
+    node) [ "$(node --print 'parseInt(process.versions.node)')" -ge 26 ] || needs "Node.js 26 or newer, with npm" ;;
     venv) python3 -c 'import ensurepip' || needs "Python 3 with venv and pip" ;;
     commit:*) git cat-file -e "$name^{commit}" || needs "Git and commit $name: run \`git fetch --unshallow\` in a clone" ;;
     headers:*) [ -e "/usr/$name/include/asm/unistd.h" ] || needs "the kernel headers for $name: run \`make deps-unit\`" ;;
