@@ -17,6 +17,9 @@ mod support;
 
 use std::path::PathBuf;
 
+// Unused. Because it also builds C libraries, it changes how Cargo compiles its dependencies for LTO.
+use boringtun as _;
+
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// The binary to measure. Its name must be `orc`.

@@ -27,7 +27,7 @@ impl Cluster {
             println!("no etcd here: install etcd-server to have it beside");
             return None;
         }
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = orc_tls::provider().install_default();
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let ports: Vec<(u16, u16)> = (0..nodes).map(|_| (free_port(), free_port())).collect();
         let initial_cluster = ports.iter().enumerate();

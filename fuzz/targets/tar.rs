@@ -47,7 +47,7 @@ fn with_checksums(bytes: &[u8]) -> Vec<u8> {
     if first % 2 == 0 {
         return bytes;
     }
-    for header in bytes.chunks_exact_mut(512) {
+    for header in bytes.as_chunks_mut::<512>().0 {
         let magic = &header[257..262];
         if magic == b"ustar" {
             header[148..156].fill(b' ');

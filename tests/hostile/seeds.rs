@@ -32,7 +32,9 @@ fn main() -> std::io::Result<()> {
 /// Returns the records of the archive's first PAX header.
 fn records(archive: &[u8]) -> Option<&[u8]> {
     let header = archive
-        .chunks_exact(512)
+        .as_chunks::<512>()
+        .0
+        .iter()
         .position(|block| block[156] == b'x')?;
     let size = std::str::from_utf8(&archive[header * 512 + 124..header * 512 + 135]).ok()?;
     let size = usize::from_str_radix(size, 8).ok()?;

@@ -82,8 +82,8 @@ impl<'a> Composer<'a> {
         loop {
             let (event, span) = self.next()?;
             match event {
-                Event::StreamEnd => return Ok(documents),
-                Event::DocumentStart(..) => {
+                Event::StreamEnd { .. } => return Ok(documents),
+                Event::DocumentStart { .. } => {
                     if documents.len() == MAX_DOCUMENTS {
                         let text =
                             format!("too many YAML documents in one file (limit {MAX_DOCUMENTS})");
@@ -93,7 +93,7 @@ impl<'a> Composer<'a> {
                     let (event, span) = self.next()?;
                     documents.push(self.node(event, span, &FieldPath::ROOT)?);
                 }
-                Event::StreamStart | Event::DocumentEnd => {}
+                Event::StreamStart { .. } | Event::DocumentEnd { .. } => {}
                 other => return Err(self.unexpected_event(&span, &other)),
             }
         }
@@ -103,14 +103,21 @@ impl<'a> Composer<'a> {
     fn next(&mut self) -> Result<(Event<'a>, Span)> {
         match self.parser.next_event() {
             // The next event is a node's, so this recurses only once.
-            Some(Ok((Event::Anchor(id, name), _))) => {
+            Some(Ok((
+                Event::Anchor {
+                    anchor_id: id,
+                    name,
+                    ..
+                },
+                _,
+            ))) => {
                 self.anchor_ids.insert(name, id);
                 self.next()
             }
-            Some(Ok((Event::UnresolvedAlias(name), span))) => {
+            Some(Ok((Event::UnresolvedAlias { name, .. }, span))) => {
                 let span = self.span(&span.start);
                 match self.anchor_ids.get(&name) {
-                    Some(id) => Ok((Event::Alias(*id), span)),
+                    Some(id) => Ok((Event::alias(*id), span)),
                     None => Err(FieldPath::ROOT.error(&span, UNKNOWN_ANCHOR)),
                 }
             }
@@ -126,7 +133,7 @@ impl<'a> Composer<'a> {
                 let (info, hint) = (error.info(), hint(&error.info()));
                 Err(FieldPath::ROOT.error(&span, format!("invalid YAML: {info}{hint}")))
             }
-            None => Ok((Event::StreamEnd, Span::default())),
+            None => Ok((Event::stream_end(), Span::default())),
         }
     }
 
@@ -167,17 +174,31 @@ impl<'a> Composer<'a> {
         let before = self.context.budget;
         self.charge_budget(1, 0, &span, field_path)?;
         let (anchor, tag, value) = match event {
-            Event::Alias(id) => return self.alias(id, &span, field_path),
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Alias { anchor_id: id, .. } => return self.alias(id, &span, field_path),
+            Event::Scalar {
+                value: text,
+                style,
+                anchor_id: anchor,
+                tag,
+                ..
+            } => {
                 self.charge_budget(0, text.len(), &span, field_path)?;
                 let value = scalar(text.into_owned(), style, tag.as_deref(), &span, field_path)?;
                 (anchor, tag, value)
             }
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart {
+                anchor_id: anchor,
+                tag,
+                ..
+            } => {
                 self.begin_anchor(anchor);
                 (anchor, tag, self.sequence(field_path)?)
             }
-            Event::MappingStart(_, anchor, tag) => {
+            Event::MappingStart {
+                anchor_id: anchor,
+                tag,
+                ..
+            } => {
                 self.begin_anchor(anchor);
                 (anchor, tag, self.mapping(field_path)?)
             }
@@ -239,7 +260,7 @@ impl<'a> Composer<'a> {
         let mut items = Vec::new();
         loop {
             let (event, span) = self.next()?;
-            if matches!(event, Event::SequenceEnd) {
+            if matches!(event, Event::SequenceEnd { .. }) {
                 return Ok(Value::List(items));
             }
             let item = self.node(event, span, &field_path.index(items.len()))?;
@@ -252,7 +273,7 @@ impl<'a> Composer<'a> {
         let mut merged = None;
         loop {
             let (event, key_span) = self.next()?;
-            if matches!(event, Event::MappingEnd) {
+            if matches!(event, Event::MappingEnd { .. }) {
                 break;
             }
             let is_merge = is_merge_key(&event);
@@ -307,8 +328,14 @@ impl<'a> Composer<'a> {
         field_path: &FieldPath<'_>,
     ) -> Result<Option<String>> {
         // Fast path: most keys are strings and need no `Node`.
-        if let Event::Scalar(text, style, 0, None) = &event
-            && (*style != ScalarStyle::Plain || resolve(text).is_none())
+        if let Event::Scalar {
+            value: text,
+            style,
+            anchor_id: 0,
+            tag: None,
+            ..
+        } = &event
+            && (!matches!(style, ScalarStyle::Plain { .. }) || resolve(text).is_none())
         {
             self.charge_budget(0, text.len(), span, field_path)?;
             return Ok(Some(text.to_string()));
@@ -364,7 +391,7 @@ fn hint(info: &str) -> &'static str {
 
 fn is_merge_key(event: &Event<'_>) -> bool {
     // `yq` writes the key as `!!merge <<`.
-    matches!(event, Event::Scalar(text, ScalarStyle::Plain, _, tag)
+    matches!(event, Event::Scalar { value: text, style: ScalarStyle::Plain { .. }, tag, .. }
         if text == "<<" && tag.as_ref().is_none_or(|tag| tag.suffix() == "merge"))
 }
 
@@ -421,7 +448,9 @@ fn scalar(
                 }
             }
         }
-        _ if style == ScalarStyle::Plain => Ok(resolve(&text).unwrap_or(Value::Text(text))),
+        _ if matches!(style, ScalarStyle::Plain { .. }) => {
+            Ok(resolve(&text).unwrap_or(Value::Text(text)))
+        }
         _ => Ok(Value::Text(text)),
     }
 }

@@ -114,7 +114,7 @@ pub(crate) fn hide(document: &mut Value, format: Format, vault: &Vault) {
     }
     let mut hider = Hider {
         format,
-        vault: Some(vault).filter(|_| !matches!(format, Format::Events | Format::Secrets)),
+        vault: (!matches!(format, Format::Events | Format::Secrets)).then_some(vault),
         known: BTreeSet::new(),
     };
     hider.learn(document);

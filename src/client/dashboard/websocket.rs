@@ -43,7 +43,7 @@ where
     F: Future<Output = ()> + Send,
 {
     let invalid = || Error::invalid("this route requires a WebSocket handshake");
-    let key = Some(header(request.headers(), SEC_WEBSOCKET_KEY)).filter(|_| is_requested(request));
+    let key = is_requested(request).then_some(header(request.headers(), SEC_WEBSOCKET_KEY));
     let accept = derive_accept_key(key.ok_or_else(invalid)?.as_bytes())
         .parse()
         .map_err(|_| invalid())?;

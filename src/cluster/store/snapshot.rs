@@ -121,7 +121,7 @@ impl Iterator for Chunks {
 
     fn next(&mut self) -> Option<Vec<u8>> {
         let chunk = self.next_chunk()?;
-        Some(postcard::to_allocvec(&chunk).expect("serializing to memory cannot fail"))
+        Some(postcard::to_vec(&chunk).expect("serializing to memory cannot fail"))
     }
 }
 
@@ -398,7 +398,7 @@ mod tests {
             let result: Result<Vec<_>> = rest.map(|(_, chunk)| assembler.push(chunk)).collect();
             let completed = result.is_ok_and(|result| result.iter().any(Option::is_some));
             let empty = Chunk::Entries(Vec::new());
-            let was_empty = chunks[missing] == postcard::to_allocvec(&empty).unwrap();
+            let was_empty = chunks[missing] == postcard::to_vec(&empty).unwrap();
             assert!(
                 !completed || was_empty,
                 "the snapshot was completed without chunk {missing}"

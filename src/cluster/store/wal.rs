@@ -306,7 +306,7 @@ impl Wal {
             .segments
             .back()
             .expect("a segment is open before the first append");
-        let body = postcard::to_allocvec(records)
+        let body = postcard::to_vec(records)
             .map_err(|error| Error::internal(format!("encode raft log records: {error}")))?;
         let mut frame = frame::seal(
             &self.keys,

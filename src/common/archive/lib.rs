@@ -30,3 +30,7 @@ pub mod stream;
 mod tests;
 pub mod window;
 pub mod writer;
+
+// Only `portable` needs it, and a dependency cannot be tied to the absence of a feature.
+#[cfg(feature = "linux")]
+use cap_std as _;

@@ -472,7 +472,7 @@ fn truncated() -> Error {
 
 /// Appends the non-empty 24-byte pairs in `table`. Returns whether another block of them follows.
 fn parse_gnu_extents(table: &[u8], more: bool, extents: &mut Vec<Extent>) -> Result<bool> {
-    for pair in table.chunks_exact(24).filter(|pair| pair[0] != 0) {
+    for pair in table.as_chunks::<24>().0.iter().filter(|pair| pair[0] != 0) {
         extents.push(Extent {
             offset: number(&pair[..12]).ok_or_else(|| sparse::invalid_map("malformed number"))?,
             length: number(&pair[12..]).ok_or_else(|| sparse::invalid_map("malformed number"))?,

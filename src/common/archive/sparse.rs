@@ -52,11 +52,8 @@ pub(crate) fn extents_from_pairs(numbers: &[u64]) -> Result<Vec<Extent>> {
         return Err(invalid_map("offset without a length"));
     }
     check_count(numbers.len() / 2)?;
-    let extent = |pair: &[u64]| Extent {
-        offset: pair[0],
-        length: pair[1],
-    };
-    Ok(numbers.chunks_exact(2).map(extent).collect())
+    let extent = |&[offset, length]: &[u64; 2]| Extent { offset, length };
+    Ok(numbers.as_chunks().0.iter().map(extent).collect())
 }
 
 pub(crate) fn check_count(extents: usize) -> Result<()> {

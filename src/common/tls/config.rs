@@ -3,11 +3,20 @@
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use rustls::crypto::ring::default_provider;
+use rustls::crypto::CryptoProvider;
 use rustls::sign::SingleCertAndKey;
 
 use crate::pem::{Certificates, Identity};
 use crate::verifier::{Trust, Verifier};
+
+/// The algorithms of every TLS connection, also within the cluster.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but is the one crypto library: see deny.toml"
+)]
+pub fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 /// The host's CA certificates, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`. Each call reads the files.
 pub fn system_roots() -> Certificates {
@@ -16,7 +25,7 @@ pub fn system_roots() -> Certificates {
 
 /// A client configuration for TLS 1.2 and 1.3, without ALPN.
 pub fn client(trust: Trust, identity: Option<Identity>) -> ClientConfig {
-    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
         .dangerous()

@@ -15,6 +15,6 @@ pub mod http;
 mod pem;
 mod verifier;
 
-pub use config::{client, system_roots};
+pub use config::{client, provider, system_roots};
 pub use pem::{Certificates, Identity, certificates, read_certificates, server_key};
 pub use verifier::Trust;

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use orc_base::text::decode_lossy;
 use orc_base::{Context as _, Error, Result, fs};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -72,7 +71,7 @@ impl Identity {
     pub fn new(chain: Certificates, key_pem: &[u8]) -> Result<Self> {
         let key = PrivateKeyDer::from_pem_slice(decode_lossy(key_pem).as_bytes())
             .map_err(|_| Error::invalid("not an unencrypted PEM private key"))?;
-        CertifiedKey::from_der(chain, key, &default_provider())
+        CertifiedKey::from_der(chain, key, &crate::provider())
             .map(Self)
             .map_err(|error| {
                 Error::invalid(format!("cannot use the key with its certificate: {error}"))

@@ -44,7 +44,7 @@ impl Verifier {
         Self {
             trust,
             store,
-            algorithms: crypto::ring::default_provider().signature_verification_algorithms,
+            algorithms: crate::provider().signature_verification_algorithms,
         }
     }
 }

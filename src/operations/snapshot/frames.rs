@@ -13,7 +13,7 @@ const MAX_LIST_BYTES: u64 = 2 << 30;
 const LIST_MAGIC: &[u8; 12] = b"orc-list-v1\n";
 
 pub(crate) fn write(out: &mut dyn Write, value: &impl Serialize) -> Result<()> {
-    let bytes = postcard::to_stdvec(value).map_err(|error| Error::internal(error.to_string()))?;
+    let bytes = postcard::to_vec(value).map_err(|error| Error::internal(error.to_string()))?;
     out.write_all(&checked_length(bytes.len())?.to_be_bytes())?;
     Ok(out.write_all(&bytes)?)
 }

@@ -33,7 +33,7 @@ pub(crate) fn config(
     let key = ring::sign::any_supported_type(&PrivateKeyDer::from_pem_slice(pem).ok()?).ok()?;
     // `with_single_cert` would reject the certificate's critical extension.
     let certified = CertifiedKey::new(orc_tls::certificates(pem).ok()?, key);
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(orc_tls::provider()))
         .with_safe_default_protocol_versions()
         .ok()?
         .with_no_client_auth()

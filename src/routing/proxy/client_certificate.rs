@@ -42,7 +42,7 @@ pub(crate) struct PresentedChain {
 fn verifier(roots: Certificates, is_mandatory: bool) -> Result<Arc<dyn ClientCertVerifier>> {
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(roots);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(orc_tls::provider());
     let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(store), provider);
     if !is_mandatory {
         builder = builder.allow_unauthenticated();

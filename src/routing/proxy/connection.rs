@@ -86,7 +86,7 @@ fn tls_config(
     state: &Arc<State>,
     client_verifier: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(orc_tls::provider());
     let mut tls = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::internal(format!("configure TLS: {error}")))?

@@ -59,7 +59,7 @@ impl CloneFlags {
             host_paths: true,
         };
         let is_elsewhere = self.to_context.is_some() || source.address()? != target.address()?;
-        let receiver = Some(target.backups().await?).filter(|_| is_elsewhere);
+        let receiver = is_elsewhere.then_some(target.backups().await?);
         session::Session::open(source.backups().await?, origin, receiver).await
     }
 }

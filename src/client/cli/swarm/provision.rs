@@ -113,7 +113,7 @@ impl Upgrade {
         let is_remote = session.client().await?.is_remote();
         let request = provision::Upgrade {
             nodes,
-            local: Some(local_node(&*membership).await?).filter(|_| !is_remote),
+            local: (!is_remote).then_some(local_node(&*membership).await?),
             user: self.user,
             timeout: self.install.timeout,
             dry_run: self.dry_run,

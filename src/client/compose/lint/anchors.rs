@@ -28,8 +28,8 @@ pub(crate) fn check(report: &mut Report, name: &str, text: &str) {
     let mut documents = Vec::new();
     while let Some(event) = scanner.next() {
         match event {
-            (Event::StreamEnd, _) => break,
-            (Event::DocumentStart(..), _) => match scanner.next() {
+            (Event::StreamEnd { .. }, _) => break,
+            (Event::DocumentStart { .. }, _) => match scanner.next() {
                 Some((event, _)) => documents.extend(scanner.parse_node(event)),
                 None => break,
             },
@@ -82,7 +82,11 @@ impl<'a> Scanner<'a> {
             let (event, range) = self.parser.next_event()?.ok()?;
             let span = self.span(&range.start);
             match event {
-                Event::Anchor(id, name) => {
+                Event::Anchor {
+                    anchor_id: id,
+                    name,
+                    ..
+                } => {
                     self.anchors.insert(id, (name.into_owned(), span));
                 }
                 event => return Some((event, span)),
@@ -100,26 +104,34 @@ impl<'a> Scanner<'a> {
 
     fn parse_node(&mut self, event: Event<'a>) -> Option<RawNode> {
         let (anchor, value) = match event {
-            Event::Alias(id) => {
+            Event::Alias { anchor_id: id, .. } => {
                 self.used.insert(id);
                 (0, RawValue::Alias(id))
             }
-            Event::Scalar(text, _, anchor, _) => (anchor, RawValue::Scalar(text.into_owned())),
-            Event::SequenceStart(_, anchor, _) => {
+            Event::Scalar {
+                value: text,
+                anchor_id: anchor,
+                ..
+            } => (anchor, RawValue::Scalar(text.into_owned())),
+            Event::SequenceStart {
+                anchor_id: anchor, ..
+            } => {
                 let mut items = Vec::new();
                 loop {
                     match self.next()? {
-                        (Event::SequenceEnd, _) => break,
+                        (Event::SequenceEnd { .. }, _) => break,
                         (event, _) => items.push(self.parse_node(event)?),
                     }
                 }
                 (anchor, RawValue::List(items))
             }
-            Event::MappingStart(_, anchor, _) => {
+            Event::MappingStart {
+                anchor_id: anchor, ..
+            } => {
                 let mut entries = Vec::new();
                 loop {
                     let (event, key_span) = match self.next()? {
-                        (Event::MappingEnd, _) => break,
+                        (Event::MappingEnd { .. }, _) => break,
                         event => event,
                     };
                     let key = match self.parse_node(event)?.value {

@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(parse_key(b'w'), Some(Key::Watch));
         assert_eq!(parse_key(b'\n'), Some(Key::Enter));
         assert_eq!(parse_key(b'x'), None);
-        for byte in [b'v', b'o'] {
+        for byte in *b"vo" {
             assert_eq!(parse_key(byte), None);
             assert!(gui_hint(byte).is_some_and(|text| text.contains("orc compose")));
         }

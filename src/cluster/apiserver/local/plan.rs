@@ -51,7 +51,7 @@ impl Plan {
         quota::Usage {
             kind: self.kind,
             before: self.old.as_ref(),
-            after: Some(&self.object).filter(|_| !self.removed),
+            after: (!self.removed).then_some(&self.object),
         }
     }
 }

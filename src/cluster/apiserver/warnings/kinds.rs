@@ -202,11 +202,7 @@ fn key_pair_problem(data: &Value) -> Option<&'static str> {
     let Ok(key) = PrivateKeyDer::from_pem_slice(&key) else {
         return Some("failed to find any PEM data in key input");
     };
-    let pair = CertifiedKey::from_der(
-        vec![certificate],
-        key,
-        &rustls::crypto::ring::default_provider(),
-    );
+    let pair = CertifiedKey::from_der(vec![certificate], key, &orc_tls::provider());
     matches!(pair, Err(rustls::Error::InconsistentKeys(_)))
         .then_some("private key does not match public key")
 }

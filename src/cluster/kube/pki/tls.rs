@@ -249,7 +249,7 @@ fn format_seconds(seconds: u64) -> String {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(orc_tls::provider())
 }
 
 fn alpn_list(protocols: &[&str]) -> Vec<Vec<u8>> {

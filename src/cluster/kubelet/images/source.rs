@@ -91,7 +91,7 @@ pub(crate) fn id_by_digest<'a>(reference: &str, peers: &'a PeerImages) -> Option
 
 /// The ID of the image that another node built or loaded with the tag `reference`.
 pub(crate) fn built_image_id<'a>(reference: &str, peers: &'a PeerImages) -> Option<&'a String> {
-    let tag = Some(normalize(reference)).filter(|_| !is_cluster_image(reference))?;
+    let tag = (!is_cluster_image(reference)).then_some(normalize(reference))?;
     let mut images = peers.iter().flat_map(|(_, images)| images);
     let names = images.find(|names| {
         names.iter().any(|name| normalize(name) == tag)

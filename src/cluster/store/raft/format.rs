@@ -24,7 +24,7 @@ pub(crate) trait Stored: Sized {
 }
 
 pub(crate) fn encode(value: &impl Stored) -> Bytes {
-    let bytes = postcard::to_allocvec(&value.to_record());
+    let bytes = postcard::to_vec(&value.to_record());
     bytes.expect("serializing to memory cannot fail").into()
 }
 

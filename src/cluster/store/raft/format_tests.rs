@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use orc_base::{Error, id};
 use serde::Serialize;
@@ -16,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use crate::model::{self, Change, CommitResult, Key, Precondition, Revision, Transaction};
 use crate::raft::message::{
-    Envelope, MemberChange, Request, Response, SnapshotChunk, decode, encode,
+    AppendResponse, Envelope, MemberChange, Request, Response, SnapshotChunk, decode, encode,
 };
 use crate::raft::types::{
     Address, Command, Entry, LogId, Membership, Outcome, Proposal, SnapshotMeta, Vote,
@@ -86,10 +85,10 @@ fn responses(vote: Vote, log_id: LogId) -> Vec<Response> {
         modified: Revision(6),
     });
     vec![
-        Response::Append(AppendEntriesResponse::Success),
-        Response::Append(AppendEntriesResponse::PartialSuccess(Some(log_id))),
-        Response::Append(AppendEntriesResponse::Conflict),
-        Response::Append(AppendEntriesResponse::HigherVote(vote)),
+        Response::Append(AppendResponse::Success),
+        Response::Append(AppendResponse::PartialSuccess(Some(log_id))),
+        Response::Append(AppendResponse::Conflict),
+        Response::Append(AppendResponse::HigherVote(vote)),
         Response::Vote(VoteResponse::new(vote, Some(log_id), true)),
         Response::Transfer(Ok(())),
         Response::More,

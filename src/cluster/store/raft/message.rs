@@ -5,14 +5,14 @@
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use orc_base::{Error, Kind, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::raft::types::{Command, Outcome, SnapshotMeta, Types, Vote};
+use crate::raft::types::{Command, LogId, Outcome, SnapshotMeta, Types, Vote};
 use crate::transport::{MAX_MESSAGE_BYTES, NodeId};
 
 const VERSION: u8 = 1;
@@ -30,6 +30,8 @@ pub(crate) struct Envelope {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
     Append(AppendEntriesRequest<Types>),
+    /// In a leadership transfer, it ends with the old leader's vote. Releases up to 0.4.0 ignore that, and
+    /// their own requests lack it and are refused, which leaves an ordinary election.
     Vote(VoteRequest<Types>),
     PreVote(VoteRequest<Types>),
     Transfer(TransferLeaderRequest<Types>),
@@ -71,7 +73,7 @@ pub(crate) enum MemberChange {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Response {
-    Append(AppendEntriesResponse<Types>),
+    Append(AppendResponse),
     Vote(VoteResponse<Types>),
     Transfer(TransferLeaderResponse<Types>),
     /// The snapshot chunk was accepted, and more are expected.
@@ -88,6 +90,57 @@ pub(crate) enum Response {
         kind: WireErrorKind,
         text: String,
     },
+}
+
+/// The wire representation of [`AppendResult`]. The log IDs that the leader knows are left out.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum AppendResponse {
+    /// All entries of the request were accepted.
+    Success,
+    PartialSuccess(Option<LogId>),
+    Conflict,
+    HigherVote(Vote),
+}
+
+/// The log IDs of a request to which an [`AppendResponse`] refers.
+#[derive(Clone, Copy)]
+pub(crate) struct AppendRange {
+    previous: Option<LogId>,
+    last: Option<LogId>,
+}
+
+impl AppendRange {
+    pub(crate) fn of(request: &AppendEntriesRequest<Types>) -> Self {
+        let previous = request.prev_log_id;
+        let last = request
+            .entries
+            .last()
+            .map(|entry| entry.log_id)
+            .or(previous);
+        Self { previous, last }
+    }
+
+    pub(crate) fn response(self, result: &AppendResult<Types>) -> AppendResponse {
+        match result {
+            Ok(accepted) if *accepted == self.last => AppendResponse::Success,
+            Ok(accepted) => AppendResponse::PartialSuccess(*accepted),
+            Err(AppendError::Conflict { .. }) => AppendResponse::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(*vote),
+        }
+    }
+
+    /// `None` for a conflict at the start of the log, which cannot be.
+    pub(crate) fn result(self, response: &AppendResponse) -> Option<AppendResult<Types>> {
+        Some(match response {
+            AppendResponse::Success => Ok(self.last),
+            AppendResponse::PartialSuccess(accepted) => Ok(*accepted),
+            AppendResponse::Conflict => Err(AppendError::Conflict {
+                log_id: self.previous?,
+                hint: None,
+            }),
+            AppendResponse::HigherVote(vote) => Err(AppendError::HigherVote(*vote)),
+        })
+    }
 }
 
 /// The wire representation of [`Kind`].
@@ -139,7 +192,8 @@ impl WireErrorKind {
 }
 
 pub(crate) fn encode(message: &impl Serialize) -> Result<Bytes> {
-    let bytes = postcard::to_extend(message, vec![VERSION])
+    let mut bytes = vec![VERSION];
+    postcard::to_extend(message, &mut bytes)
         .map_err(|error| Error::internal(format!("encode raft message: {error}")))?;
     if bytes.len() > MAX_MESSAGE_BYTES {
         return Err(too_large(bytes.len()));

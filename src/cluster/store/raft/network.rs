@@ -11,12 +11,12 @@ use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use orc_base::{Error, Kind};
 
-use crate::raft::message::{Request, Response, SnapshotChunk};
+use crate::raft::message::{AppendRange, Request, Response, SnapshotChunk};
 use crate::raft::rpc::{RpcClient, unexpected_response};
 use crate::raft::state_machine::Snapshot;
 use crate::raft::types::{Address, Types, Vote};
@@ -90,15 +90,17 @@ impl RaftNetworkV2<Types> for PeerClient {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<Types>> {
+    ) -> RpcResult<AppendResult<Types>> {
         let timeout = match request.entries.is_empty() {
             true => option.hard_ttl(),
             false => APPEND_TIMEOUT + option.hard_ttl(),
         };
-        match self.send_request(Request::Append(request), timeout).await? {
-            Response::Append(response) => Ok(response),
-            _ => Err(to_rpc_error(&unexpected_response())),
-        }
+        let range = AppendRange::of(&request);
+        let result = match self.send_request(Request::Append(request), timeout).await? {
+            Response::Append(response) => range.result(&response),
+            _ => None,
+        };
+        result.ok_or_else(|| to_rpc_error(&unexpected_response()))
     }
 
     async fn vote(

@@ -111,7 +111,7 @@ impl Options {
             allow_log_reversion: Some(true),
             // A leader that can send but not receive releases its followers.
             quorum_loss_probe_interval: Some(2 * millis(timing.lease)),
-            backoff: "20ms 50ms 100ms 100ms 100ms".to_owned(),
+            backoff: Some("20ms 50ms 100ms 100ms 100ms".to_owned()),
             ..Config::default()
         }
     }

@@ -11,7 +11,9 @@ use tokio::sync::Mutex;
 use crate::map::Limits;
 use crate::raft::leader::{ProposeResult, Raft, propose, read_index, stopped_error};
 use crate::raft::members;
-use crate::raft::message::{Envelope, Request, Response, SnapshotChunk, decode, encode};
+use crate::raft::message::{
+    AppendRange, Envelope, Request, Response, SnapshotChunk, decode, encode,
+};
 use crate::raft::options::ClusterId;
 use crate::raft::state_machine::{Snapshot, StateMachine};
 use crate::snapshot::Assembler;
@@ -67,7 +69,9 @@ impl RpcHandler {
         let raft = &self.raft;
         Ok(match envelope.request {
             Request::Append(request) => {
-                Response::Append(raft.append_entries(request).await.map_err(stopped_error)?)
+                let range = AppendRange::of(&request);
+                let result = raft.append_entries(request).await.map_err(stopped_error)?;
+                Response::Append(range.response(&result))
             }
             Request::Vote(request) => {
                 Response::Vote(raft.vote(request).await.map_err(stopped_error)?)

@@ -63,7 +63,7 @@ pub(crate) type RequestId = [u8; 16];
 
 impl Command {
     pub(crate) fn encode(proposal: &Proposal) -> Result<Self> {
-        postcard::to_allocvec(proposal)
+        postcard::to_vec(proposal)
             .map(|bytes| Self(bytes.into()))
             .map_err(|error| Error::internal(format!("encode raft proposal: {error}")))
     }

@@ -4,7 +4,6 @@
 //! Containers in pods never get a certificate from the host's CA, because users of any namespace can choose
 //! their labels.
 
-use std::convert::Infallible;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -87,7 +86,7 @@ fn issue(core: &Core, record: &ContainerRecord, settings: &Settings) -> Result<(
 
 /// Renews the files while the container runs. A restarted daemon does not know when they were last issued, so
 /// it assumes the container's start time.
-pub(super) async fn renew(core: &Arc<Core>, container: &ContainerHandle) -> Infallible {
+pub(super) async fn renew(core: &Arc<Core>, container: &ContainerHandle) -> ! {
     let (
         Some(settings),
         Phase::Running {
@@ -96,7 +95,7 @@ pub(super) async fn renew(core: &Arc<Core>, container: &ContainerHandle) -> Infa
         },
     ) = (settings(&container.record()), container.phase())
     else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     };
     let mut duty = Duty::new("identity-renewal", CHECK_INTERVAL);
     loop {

@@ -2,7 +2,6 @@
 //!
 //! A probe that the daemon could not run says nothing about the container, which then keeps its status.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use orc_base::duty::{Problem, supervise};
@@ -26,13 +25,13 @@ pub(crate) async fn run_health_checks(
     core: &Arc<Core>,
     container: &Arc<ContainerHandle>,
     run: &Arc<Run>,
-) -> Infallible {
+) -> ! {
     let check = container.record().effective.healthcheck.clone();
     let (Some(config), Phase::Running { started_at, .. }) = (
         check.as_ref().and_then(health::probe_config),
         container.phase(),
     ) else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     };
     supervise("health-probes", || {
         probe_repeatedly(core, container, run, &config, started_at)
@@ -46,7 +45,7 @@ async fn probe_repeatedly(
     run: &Run,
     config: &ProbeConfig,
     started_at: Time,
-) -> Infallible {
+) -> ! {
     let stored = container.state();
     let mut health = stored.health.unwrap_or_else(health::starting);
     let mut is_early = stored.early_success.is_some();
@@ -92,7 +91,7 @@ async fn probe_repeatedly(
                 .deferred
                 .send(DeferredAction::Unhealthy(container.id().clone()));
             // Stop probing, so that the container is still unhealthy when it exits.
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
     }
 }

@@ -43,7 +43,7 @@ pub(crate) fn sample(
     let usage = read(&core.runtime.cgroup(&cgroup).ok()?).ok()?;
     // A cgroup that was just removed yields missing values, not an error.
     usage.cpu_ns?;
-    let pid = Some(pid).filter(|_| !info::uses_host_network(core, &record));
+    let pid = (!info::uses_host_network(core, &record)).then_some(pid);
     let keys = PROJECT_LABELS.into_iter().chain(SERVICE_LABELS);
     let labels = keys.filter_map(|key| Some((key, record.effective.labels.get(key)?.clone())));
     Some(ContainerStats {

@@ -1,7 +1,6 @@
 //! Deals with a shim that has stalled. It is reported, and killed only when its container is to stop, because a
 //! container does not survive its shim.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use orc_base::duty::Problem;
@@ -18,7 +17,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 const SHIM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pings a container's shim until the future is dropped, and reports it or its helpers while they do not respond.
-pub(crate) async fn watch(core: &Core, container: &ContainerHandle) -> Infallible {
+pub(crate) async fn watch(core: &Core, container: &ContainerHandle) -> ! {
     let mut helper_problem = None;
     loop {
         sleep(PING_INTERVAL).await;

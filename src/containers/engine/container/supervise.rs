@@ -23,9 +23,9 @@ pub(crate) fn supervise(core: &Arc<Core>, container: &Arc<ContainerHandle>, run:
         let probes = probe::run_health_checks(&task_core, &task_container, &run);
         let exit = tokio::select! {
             exit = run.shim.wait() => exit,
-            never = probes => match never {},
-            never = stalls::watch(&task_core, &task_container) => match never {},
-            never = identity::renew(&task_core, &task_container) => match never {},
+            never = probes => never,
+            never = stalls::watch(&task_core, &task_container) => never,
+            never = identity::renew(&task_core, &task_container) => never,
         };
         let error = run.shim.was_lost().then(|| SHIM_LOST.into());
         drop(run);

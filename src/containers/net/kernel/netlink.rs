@@ -7,6 +7,7 @@
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use netlink_packet_core::Emitable;
 use orc_base::{Context, Error, Result};
 use rustix::io::Errno;
 use rustix::net::netlink::SocketAddrNetlink;
@@ -50,7 +51,11 @@ const MAX_DUMP_ATTEMPTS: usize = 4;
 
 /// A netlink message builder. Header fields are in native byte order.
 #[derive(Debug, Clone)]
-pub(crate) struct Message(Vec<u8>);
+pub(crate) struct Message {
+    bytes: Vec<u8>,
+    /// An attribute exceeds 64 KiB, so the message cannot be sent.
+    is_oversized: bool,
+}
 
 impl Message {
     /// A request of `kind` with extra `flags`.
@@ -58,18 +63,28 @@ impl Message {
         let mut bytes = vec![0; HEADER_LEN];
         bytes[4..6].copy_from_slice(&kind.to_ne_bytes());
         bytes[6..8].copy_from_slice(&(flags | REQUEST).to_ne_bytes());
-        Self(bytes)
+        Self {
+            bytes,
+            is_oversized: false,
+        }
     }
 
     /// Appends the family-specific header, which follows `nlmsghdr`.
     pub(crate) fn family_header(mut self, bytes: &[u8]) -> Self {
-        self.0.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(bytes);
+        self.pad();
+        self
+    }
+
+    /// Appends a family header and its attributes.
+    pub(crate) fn payload(mut self, payload: &impl Emitable) -> Self {
+        self.is_oversized |= payload.emit(&mut self.bytes).is_err();
         self.pad();
         self
     }
 
     pub(crate) fn put(&mut self, kind: u16, value: &[u8]) -> &mut Self {
-        self.put_with(kind, |message| message.0.extend_from_slice(value))
+        self.put_with(kind, |message| message.bytes.extend_from_slice(value))
     }
 
     /// Appends a `u32` attribute in native byte order.
@@ -85,8 +100,8 @@ impl Message {
     /// Appends a NUL-terminated string attribute.
     pub(crate) fn put_str(&mut self, kind: u16, value: &str) -> &mut Self {
         self.put_with(kind, |message| {
-            message.0.extend_from_slice(value.as_bytes());
-            message.0.push(0);
+            message.bytes.extend_from_slice(value.as_bytes());
+            message.bytes.push(0);
         })
     }
 
@@ -97,36 +112,40 @@ impl Message {
 
     /// Like [`Message::put_nested`], but without `NLA_F_NESTED`, which legacy interfaces do not expect.
     pub(crate) fn put_with(&mut self, kind: u16, content: impl FnOnce(&mut Self)) -> &mut Self {
-        let start = self.0.len();
-        self.0.extend_from_slice(&[0; ATTRIBUTE_HEADER_LEN]);
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(&[0; ATTRIBUTE_HEADER_LEN]);
         content(self);
-        let length = u16::try_from(self.0.len() - start);
-        debug_assert!(length.is_ok(), "netlink attribute exceeds 64 KiB");
-        self.0[start..start + 2].copy_from_slice(&length.unwrap_or(u16::MAX).to_ne_bytes());
-        self.0[start + 2..start + 4].copy_from_slice(&kind.to_ne_bytes());
+        let length = u16::try_from(self.bytes.len() - start);
+        self.is_oversized |= length.is_err();
+        self.bytes[start..start + 2].copy_from_slice(&length.unwrap_or(u16::MAX).to_ne_bytes());
+        self.bytes[start + 2..start + 4].copy_from_slice(&kind.to_ne_bytes());
         self.pad();
         self
     }
 
     /// Appends raw bytes inside an attribute, for the structs of legacy interfaces.
     pub(crate) fn put_raw(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(bytes);
     }
 
     pub(crate) fn add_flags(&mut self, flags: u16) {
-        let current = u16::from_ne_bytes([self.0[6], self.0[7]]);
-        self.0[6..8].copy_from_slice(&(current | flags).to_ne_bytes());
+        let current = u16::from_ne_bytes([self.bytes[6], self.bytes[7]]);
+        self.bytes[6..8].copy_from_slice(&(current | flags).to_ne_bytes());
     }
 
     fn pad(&mut self) {
-        self.0.resize(self.0.len().next_multiple_of(4), 0);
+        self.bytes.resize(self.bytes.len().next_multiple_of(4), 0);
     }
 
-    fn finish(mut self, sequence: u32, buffer: &mut Vec<u8>) {
-        let length = self.0.len() as u32;
-        self.0[0..4].copy_from_slice(&length.to_ne_bytes());
-        self.0[8..12].copy_from_slice(&sequence.to_ne_bytes());
-        buffer.append(&mut self.0);
+    fn finish(mut self, sequence: u32, buffer: &mut Vec<u8>) -> Result<(), Errno> {
+        if self.is_oversized {
+            return Err(Errno::MSGSIZE);
+        }
+        let length = self.bytes.len() as u32;
+        self.bytes[0..4].copy_from_slice(&length.to_ne_bytes());
+        self.bytes[8..12].copy_from_slice(&sequence.to_ne_bytes());
+        buffer.append(&mut self.bytes);
+        Ok(())
     }
 }
 
@@ -283,7 +302,10 @@ impl Socket {
         for mut request in requests {
             request.add_flags(ACK);
             self.sequence = self.sequence.wrapping_add(1);
-            request.message.finish(self.sequence, &mut bytes);
+            request
+                .message
+                .finish(self.sequence, &mut bytes)
+                .context(|| request.description)?;
         }
         if !bytes.is_empty() {
             self.send(&bytes)?;
@@ -310,7 +332,10 @@ impl Socket {
         let mut names = Vec::with_capacity(requests.len());
         for request in requests {
             self.sequence = self.sequence.wrapping_add(1);
-            request.message.finish(self.sequence, &mut bytes);
+            request
+                .message
+                .finish(self.sequence, &mut bytes)
+                .map_err(|errno| (errno, request.description.clone()))?;
             names.push(request.description);
         }
         let failed = |errno: Errno, name: &str| (errno, name.to_owned());
@@ -360,7 +385,9 @@ impl Socket {
     ) -> Result<Option<Vec<Vec<u8>>>> {
         self.sequence = self.sequence.wrapping_add(1);
         let mut bytes = Vec::new();
-        request.finish(self.sequence, &mut bytes);
+        request
+            .finish(self.sequence, &mut bytes)
+            .context(|| "request netlink dump")?;
         self.send(&bytes)?;
         let mut items = Vec::new();
         let mut interrupted = false;
@@ -390,7 +417,9 @@ impl Socket {
     pub(crate) fn get(&mut self, message: Message) -> Result<Option<Vec<u8>>> {
         self.sequence = self.sequence.wrapping_add(1);
         let mut bytes = Vec::new();
-        message.finish(self.sequence, &mut bytes);
+        message
+            .finish(self.sequence, &mut bytes)
+            .context(|| "encode netlink request")?;
         self.send(&bytes)?;
         loop {
             let length = self.receive()?;
@@ -465,7 +494,7 @@ mod tests {
             inner.put_u32(1, 7);
         });
         let mut bytes = Vec::new();
-        message.finish(9, &mut bytes);
+        message.finish(9, &mut bytes).unwrap();
         let received = messages(&bytes).next().unwrap();
         assert_eq!((received.kind, received.sequence), (16, 9));
         let attributes = &received.payload[4..];

@@ -11,13 +11,13 @@ mod request;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::BorrowedFd;
 
-use netlink_packet_core::{Emitable, NlaBuffer, NlasIterator, Parseable, ParseableParametrized};
+use netlink_packet_core::{Emitable, NlaBuffer, NlasIterator, ParseableParametrized};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressAttribute, AddressHeader};
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkHeader};
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourHeader};
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteHeader, RouteLwEnCapType, RouteType,
+    RouteAddress, RouteAttribute, RouteHeader, RouteLwEncapType, RouteType,
 };
 use netlink_packet_route::rule::RuleHeader;
 use orc_base::subnet::{Address, Subnet};
@@ -35,6 +35,13 @@ pub(crate) use request::{
     set_alias, set_hairpin, set_isolated, set_mac, set_master, set_mtu, set_up,
 };
 use request::{delete_group, encode, named_link, set_group};
+
+// The sizes of `ifinfomsg`, `ifaddrmsg`, `rtmsg`, `fib_rule_hdr` and `ndmsg`, which the attributes follow.
+const LINK_HEADER_LEN: usize = 16;
+const ADDRESS_HEADER_LEN: usize = 8;
+const ROUTE_HEADER_LEN: usize = 12;
+const RULE_HEADER_LEN: usize = 12;
+const NEIGHBOUR_HEADER_LEN: usize = 12;
 
 /// A network interface.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -136,13 +143,11 @@ impl Rtnetlink {
 
     /// Removes the IPv4 addresses that have this label.
     pub(crate) fn delete_labelled(&mut self, label: &str) -> Result<()> {
-        let header = AddressHeader {
-            family: AddressFamily::Inet,
-            ..AddressHeader::default()
-        };
+        let mut header = AddressHeader::default();
+        header.family = AddressFamily::Inet;
         for item in self.dump(libc::RTM_GETADDR, &header)? {
             let found = item
-                .get(header.buffer_len()..)
+                .get(ADDRESS_HEADER_LEN..)
                 .and_then(|attributes| find_attribute(attributes, libc::IFA_LABEL));
             if found.is_some_and(|found| netlink::parse_string(found.value()) == label)
                 && let Some((index, address, prefix)) = parse_address(&item)
@@ -157,7 +162,7 @@ impl Rtnetlink {
     pub(crate) fn mac(&mut self, name: &str) -> Result<Option<Mac>> {
         let message = encode(libc::RTM_GETLINK, 0, &named_link(name, []));
         Ok(self.0.get(message)?.and_then(|response| {
-            let attributes = response.get(LinkHeader::default().buffer_len()..)?;
+            let attributes = response.get(LINK_HEADER_LEN..)?;
             Mac::from_octets(
                 find_attribute(attributes, libc::IFLA_ADDRESS)?
                     .value()
@@ -191,10 +196,8 @@ impl Rtnetlink {
     pub(crate) fn addresses(&mut self) -> Result<Vec<(u32, IpAddr, u8)>> {
         let mut addresses = Vec::new();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            let header = AddressHeader {
-                family,
-                ..AddressHeader::default()
-            };
+            let mut header = AddressHeader::default();
+            header.family = family;
             let items = self.dump(libc::RTM_GETADDR, &header)?;
             addresses.extend(items.iter().filter_map(|item| parse_address(item)));
         }
@@ -235,18 +238,12 @@ impl Rtnetlink {
     pub(crate) fn mark_rules(&mut self) -> Result<Vec<u32>> {
         const FRA_FWMARK: u16 = 10;
         const FRA_TABLE: u16 = 15;
-        let header = RuleHeader {
-            family: AddressFamily::Inet,
-            ..RuleHeader::default()
-        };
+        let mut header = RuleHeader::default();
+        header.family = AddressFamily::Inet;
         let items = self.dump(libc::RTM_GETRULE, &header)?;
         let marks = items.iter().filter_map(|item| {
-            let number = |kind| {
-                netlink::u32_at(
-                    netlink::attribute(item.get(header.buffer_len()..)?, kind)?,
-                    0,
-                )
-            };
+            let number =
+                |kind| netlink::u32_at(netlink::attribute(item.get(RULE_HEADER_LEN..)?, kind)?, 0);
             number(FRA_FWMARK).filter(|mark| number(FRA_TABLE) == Some(*mark))
         });
         Ok(marks.collect())
@@ -257,10 +254,8 @@ impl Rtnetlink {
         family: AddressFamily,
         link: u32,
     ) -> Result<Vec<(IpAddr, Mac)>> {
-        let header = NeighbourHeader {
-            family,
-            ..NeighbourHeader::default()
-        };
+        let mut header = NeighbourHeader::default();
+        header.family = family;
         let items = self.dump(libc::RTM_GETNEIGH, &header)?;
         Ok(items
             .iter()
@@ -269,10 +264,8 @@ impl Rtnetlink {
     }
 
     fn dump_routes<A: Address>(&mut self, address_family: AddressFamily) -> Result<Vec<Route<A>>> {
-        let header = RouteHeader {
-            address_family,
-            ..RouteHeader::default()
-        };
+        let mut header = RouteHeader::default();
+        header.address_family = address_family;
         let items = self.dump(libc::RTM_GETROUTE, &header)?;
         Ok(items
             .iter()
@@ -286,10 +279,10 @@ impl Rtnetlink {
 }
 
 /// The first attribute of type `kind` in `bytes`, undecoded.
-fn find_attribute(bytes: &[u8], kind: u16) -> Option<NlaBuffer<&[u8]>> {
+fn find_attribute(bytes: &[u8], kind: u16) -> Option<NlaBuffer<'_>> {
     NlasIterator::new(bytes)
-        .flatten()
-        .find(|attribute| attribute.kind() == kind)
+        .ok()?
+        .find(|attribute| attribute.kind_bare() == kind)
 }
 
 pub(crate) fn parse_link(bytes: &[u8]) -> Option<Link> {
@@ -299,8 +292,8 @@ pub(crate) fn parse_link(bytes: &[u8]) -> Option<Link> {
         up: header.flags.contains(LinkFlags::Up),
         ..Link::default()
     };
-    for attribute in NlasIterator::new(bytes.get(header.buffer_len()..)?).flatten() {
-        match attribute.kind() {
+    for attribute in NlasIterator::new(bytes.get(LINK_HEADER_LEN..)?).ok()? {
+        match attribute.kind_bare() {
             // Names and aliases need not be UTF-8.
             libc::IFLA_IFNAME => link.name = netlink::parse_string(attribute.value()),
             libc::IFLA_IFALIAS => link.alias = Some(netlink::parse_string(attribute.value())),
@@ -323,11 +316,11 @@ pub(crate) fn parse_link(bytes: &[u8]) -> Option<Link> {
 
 fn parse_address(bytes: &[u8]) -> Option<(u32, IpAddr, u8)> {
     let header = AddressHeader::parse(bytes).ok()?;
-    let attributes = bytes.get(header.buffer_len()..)?;
+    let attributes = bytes.get(ADDRESS_HEADER_LEN..)?;
     // On a point-to-point link, `IFA_ADDRESS` is the peer.
     let local = find_attribute(attributes, libc::IFA_LOCAL)
         .or_else(|| find_attribute(attributes, libc::IFA_ADDRESS))?;
-    match AddressAttribute::parse(&local).ok()? {
+    match AddressAttribute::parse_with_param(&local, header.family).ok()? {
         AddressAttribute::Local(address) | AddressAttribute::Address(address) => {
             Some((header.index, address, header.prefix_len))
         }
@@ -347,9 +340,9 @@ fn parse_route<A: Address>(bytes: &[u8], family: AddressFamily) -> Option<Route<
     {
         return None;
     }
-    let attributes = bytes.get(header.buffer_len()..)?;
+    let attributes = bytes.get(ROUTE_HEADER_LEN..)?;
     let decode = |kind| {
-        let context = (family, header.kind, RouteLwEnCapType::None);
+        let context = (family, RouteLwEncapType::None);
         RouteAttribute::parse_with_param(&find_attribute(attributes, kind)?, context).ok()
     };
     let address = |kind| match decode(kind)? {
@@ -378,7 +371,7 @@ fn parse_neighbour(bytes: &[u8], link: u32) -> Option<(IpAddr, Mac)> {
     if header.ifindex != link || u16::from(header.state) & libc::NUD_PERMANENT == 0 {
         return None;
     }
-    let attributes = bytes.get(header.buffer_len()..)?;
+    let attributes = bytes.get(NEIGHBOUR_HEADER_LEN..)?;
     // The header of an FDB entry says `AF_BRIDGE`, not the family of its destination.
     let decode = |kind| {
         NeighbourAttribute::parse_with_param(
@@ -398,7 +391,7 @@ fn parse_neighbour(bytes: &[u8], link: u32) -> Option<(IpAddr, Mac)> {
 
 #[cfg(test)]
 mod tests {
-    use netlink_packet_core::DefaultNla;
+    use netlink_packet_core::{DefaultNla, Parseable};
     use netlink_packet_route::link::{InfoKind, LinkInfo, LinkMessage};
     use netlink_packet_route::route::RouteMessage;
 
@@ -412,6 +405,8 @@ mod tests {
         assert_eq!((lo.index, lo.kind), (1, None));
         assert!(routes.links().unwrap().iter().any(|link| link.name == "lo"));
         assert!(routes.link("orc-no-such").unwrap().is_none());
+        let oversized = routes.link(&"x".repeat(1 << 16)).unwrap_err();
+        assert!(oversized.to_string().contains("too long"), "{oversized}");
         routes.routes().unwrap();
         routes.routes6().unwrap();
         let loopback = (1, IpAddr::V4(Ipv4Addr::LOCALHOST), 8);
@@ -419,8 +414,8 @@ mod tests {
     }
 
     fn emitted(message: &impl Emitable) -> Vec<u8> {
-        let mut bytes = vec![0; message.buffer_len()];
-        message.emit(&mut bytes);
+        let mut bytes = Vec::new();
+        message.emit(&mut bytes).unwrap();
         bytes
     }
 

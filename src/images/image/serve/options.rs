@@ -64,12 +64,13 @@ impl ServeOptions {
 
 /// Builds the rustls server configuration.
 pub(crate) fn server_config(tls: &ServeTls) -> Result<ServerConfig> {
-    // Fails only if a provider is already installed, which is fine.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let provider = Arc::new(orc_tls::provider());
     let chain = certificates(&tls.certificate, "server certificate")?;
     let key = PrivateKeyDer::from_pem_slice(tls.key.as_bytes())
         .map_err(|_| Error::invalid("the server key is not a PEM private key"))?;
-    let builder = ServerConfig::builder();
+    let builder = ServerConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| Error::internal(error.to_string()))?;
     let builder = match &tls.client_cas {
         None => builder.with_no_client_auth(),
         Some(text) => {
@@ -80,7 +81,8 @@ pub(crate) fn server_config(tls: &ServeTls) -> Result<ServerConfig> {
                     .map_err(|error| Error::invalid(error.to_string()))
                     .context(|| "client CA")?;
             }
-            let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).build();
+            let verifier =
+                WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
             builder.with_client_cert_verifier(
                 verifier
                     .map_err(|error| Error::invalid(error.to_string()))

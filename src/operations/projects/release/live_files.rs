@@ -63,7 +63,7 @@ pub(crate) async fn check(
                 files.remove(&target).unwrap_or_default(),
             ) else {
                 // Releases before 0.4.0 recorded no files.
-                needed.extend(Some(path).filter(|_| is_code && recorded.replicas.is_none()));
+                needed.extend((is_code && recorded.replicas.is_none()).then_some(path));
                 continue;
             };
             let is_stored = service.configs.iter().any(|config| {

@@ -351,9 +351,7 @@ async fn connect_tls(
     } else {
         (&rustls::version::TLS12, "http/1.1")
     };
-    let builder = rustls::ClientConfig::builder_with_provider(
-        rustls::crypto::ring::default_provider().into(),
-    );
+    let builder = rustls::ClientConfig::builder_with_provider(orc_tls::provider().into());
     let mut config = builder
         .with_protocol_versions(&[version])
         .unwrap()

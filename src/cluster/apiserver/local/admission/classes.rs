@@ -170,7 +170,7 @@ impl Plugin for RuntimeClass {
         let aliases = &request.cluster.settings.config.runtime_handlers;
         set_handler(
             pod,
-            Some(handler).filter(|_| !aliases.iter().any(|alias| alias == handler)),
+            (!aliases.iter().any(|alias| alias == handler)).then_some(handler),
         );
         if let Some(overhead) = class.at(&["overhead", "podFixed"]) {
             pod.set(&["spec", "overhead"], overhead.clone());

@@ -195,8 +195,11 @@ pub(super) async fn validate(
     .await?
     {
         let review = bound.matched.review(object).await?;
-        let error =
-            |detail: String| Some(("Invalid".to_owned(), detail)).filter(|_| bound.fails_closed());
+        let error = |detail: String| {
+            bound
+                .fails_closed()
+                .then_some(("Invalid".to_owned(), detail))
+        };
         let failure_of = |scope: &Scope, rule: &Value| {
             let source = text(rule, "expression").trim();
             match scope.eval_bool(source) {

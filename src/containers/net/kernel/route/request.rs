@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use netlink_packet_core::Emitable;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{
-    AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressHeaderFlags, AddressMessage,
 };
 use netlink_packet_route::link::{
     InfoBridgePort, InfoData, InfoIpVlan, InfoKind, InfoMacVlan, InfoPortData, InfoPortKind,
@@ -32,9 +32,7 @@ use crate::kernel::route::{Link, VethPeer, VxlanConfig};
 use crate::underlay::{IpvlanFlag, IpvlanMode, MacvlanMode, Mode};
 
 pub(super) fn encode(kind: u16, flags: u16, payload: &impl Emitable) -> Message {
-    let mut bytes = vec![0; payload.buffer_len()];
-    payload.emit(&mut bytes);
-    Message::new(kind, flags).family_header(&bytes)
+    Message::new(kind, flags).payload(payload)
 }
 
 pub(super) fn named_link(
@@ -92,7 +90,7 @@ pub(crate) fn create_veth(name: &str, bridge: u32, mtu: u32, veth_peer: &VethPee
     let peer = InfoVeth::Peer(named_link(veth_peer.name, peer));
     let info = vec![
         LinkInfo::Kind(InfoKind::Veth),
-        LinkInfo::Data(InfoData::Veth(peer)),
+        LinkInfo::Data(InfoData::Veth(vec![peer])),
     ];
     let message = create_link(name, mtu, LinkAttribute::Controller(bridge), info);
     Request::new(format!("create interface {name}"), message)
@@ -279,7 +277,7 @@ pub(crate) fn add_address(index: u32, address: impl Into<IpAddr>, prefix: u8) ->
             }
         }
         // Duplicate address detection takes a second, and IPAM already guarantees uniqueness.
-        IpAddr::V6(_) => message.header.flags = AddressHeaderFlags::Nodad,
+        IpAddr::V6(_) => message.header.flags = AddressHeaderFlags::NoDad,
     }
     let message = encode(libc::RTM_NEWADDR, CREATE_OR_REPLACE, &message);
     Request::new(format!("add address {address}/{prefix}"), message)
@@ -293,7 +291,7 @@ pub(crate) fn lease_address(
     lease: Option<Duration>,
 ) -> Request {
     let seconds = lease.and_then(|lease| lease.as_secs().try_into().ok());
-    let mut lifetime = CacheInfo::default();
+    let mut lifetime = AddressCacheInfo::default();
     // The largest value means forever.
     lifetime.ifa_valid = seconds.unwrap_or(u32::MAX);
     lifetime.ifa_preferred = lifetime.ifa_valid;
@@ -426,7 +424,7 @@ fn route_via(index: u32, gateway: IpAddr) -> RouteMessage {
 pub(super) fn onlink_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> RouteMessage {
     let mut route = route_via(index, gateway.into());
     route.header.destination_prefix_length = to.prefix();
-    route.header.flags = RouteFlags::Onlink;
+    route.header.flags = RouteFlags::OnLink;
     route
         .attributes
         .push(RouteAttribute::Destination(to.address().into()));

@@ -63,7 +63,7 @@ impl TestRegistry {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> Response {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = orc_tls::provider().install_default();
         let client = Client::builder().no_proxy().build().unwrap();
         let method = Method::from_bytes(method.as_bytes()).unwrap();
         let url = match path.starts_with("http://") {

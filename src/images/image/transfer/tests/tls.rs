@@ -35,10 +35,11 @@ fn serve_with(
     certificate: &str,
     handler: impl Fn(&Request) -> Reply + Send + Sync + 'static,
 ) -> u16 {
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(SERVER_KEY.as_bytes()).unwrap();
-    let config = ServerConfig::builder()
+    let config = ServerConfig::builder_with_provider(orc_tls::provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_no_client_auth()
         .with_single_cert(chain, key)
         .unwrap();

@@ -490,7 +490,7 @@ async fn fixture_serves_range_requests() {
         let response = response.await.unwrap();
         (response.status().as_u16(), response.text().await.unwrap())
     };
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = orc_tls::provider().install_default();
     assert_eq!(get("bytes=4-").await, (206, "456789".into()));
     assert_eq!(get("bytes=10-").await, (416, String::new()));
 }

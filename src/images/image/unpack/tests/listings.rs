@@ -232,7 +232,7 @@ for n in range(int(sys.argv[1])):
 }
 
 fn from_hex(text: &str) -> Vec<u8> {
-    let digits = text.as_bytes().chunks_exact(2);
+    let digits = text.as_bytes().chunks(2);
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
     digits.map(byte).collect()
 }
@@ -399,7 +399,12 @@ fn dump_headers(bytes: &[u8]) -> String {
         let fields = fields.map(|field| block[field].escape_ascii().to_string());
         format!("    {}\n", fields.join(" | ").replace("\\x00", ""))
     };
-    bytes.chunks_exact(512).map(line).collect()
+    bytes
+        .as_chunks::<512>()
+        .0
+        .iter()
+        .map(|block| line(block))
+        .collect()
 }
 
 fn stops_early(orc_entries: &[ListedEntry], peer_entries: &[ListedEntry]) -> bool {
@@ -410,7 +415,11 @@ fn stops_early(orc_entries: &[ListedEntry], peer_entries: &[ListedEntry]) -> boo
 fn confuses_python(bytes: &[u8]) -> bool {
     let confuses =
         |header: &[u8]| &header[257..265] == b"ustar  \0" && header[345..500] != [0; 155];
-    bytes.chunks_exact(512).any(confuses)
+    bytes
+        .as_chunks::<512>()
+        .0
+        .iter()
+        .any(|block| confuses(block))
 }
 
 fn run(count: usize) {
