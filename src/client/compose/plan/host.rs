@@ -269,9 +269,15 @@ fn is_from_project_files(project: &Project, container: &Container) -> bool {
         .split(',')
         .filter(|file| !file.is_empty());
     let directory = label(container, labels::WORKING_DIR).map(Path::new);
+    // A restore deploys from a temporary directory and keeps the names of the files, which may have been in
+    // any directory above them.
+    let first = files.clone().next().map(Path::new);
+    let elsewhere =
+        first.filter(|file| directory.is_some_and(|directory| !file.starts_with(directory)));
     directory
         .into_iter()
         .chain([&*project.working_dir])
+        .chain(elsewhere.into_iter().flat_map(Path::ancestors))
         .any(|directory| {
             let files =
                 BTreeSet::from_iter(files.clone().map(|file| relative(directory, file.as_ref())));

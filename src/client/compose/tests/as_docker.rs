@@ -8,7 +8,7 @@ use orc_host::image::Progress;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::support::{fake_host, observed_state, plan_of, project, project_up, up};
+use super::support::{fake_host, observed_state, plan_and_apply, plan_of, project, project_up, up};
 use crate::converge::translate::Translator;
 use crate::converge::{Observer, OperationEvent, Phase, converge};
 use crate::events::ResourceEvent;
@@ -152,6 +152,25 @@ async fn containers_of_other_files_are_orphans_only_as_docker() {
         other.as_docker = as_docker;
         let plan = plan_of(&host, &other, &goal).await.unwrap();
         assert_eq!(plan.removed().count(), removed);
+    }
+}
+
+#[tokio::test]
+async fn restored_containers_are_orphans_in_another_checkout() {
+    let host = fake_host();
+    let mut restored = project(TWO);
+    restored.working_dir = "/tmp/restore".into();
+    restored.files = vec!["/old/compose.yaml".into()];
+    plan_and_apply(&host, &restored, &up()).await.unwrap();
+    let mut next = project("services: {c: {image: busybox, command: sleep 1}}");
+    let goal = Goal::Up(Up {
+        remove_orphans: true,
+        ..Up::default()
+    });
+    for (file, removed) in [("compose.yaml", 2), ("other.yaml", 0)] {
+        next.files[0].set_file_name(file);
+        let plan = plan_of(&host, &next, &goal).await.unwrap();
+        assert_eq!(plan.removed().count(), removed, "{file}");
     }
 }
 
