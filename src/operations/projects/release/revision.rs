@@ -271,7 +271,7 @@ impl RecordedState {
                     .project
                     .service(name)
                     .is_some_and(|service| service.route.is_some())
-                    && old.is_some_and(|old| old.is_ready)
+                    && old.is_some_and(|old| old.is_up && !old.is_failing)
                     && new.is_some_and(|new| {
                         new.is_uniform
                             && !new.is_ready
