@@ -109,7 +109,8 @@ test("a refused port needs attention, and an idle service is not stopped", async
   sh("orc compose -p blog down");
   await shows(page, "This project has no containers");
   await page.getByRole("button", { name: "Start project blog" }).click();
-  await shows(page, "Start project blog: done");
+  // The refused port fails the revision a moment after it is deployed.
+  await shows(page, /Start project blog: (done|warning: revision 1 has the status `failed`)$/);
   await link(page, "wrong: Running").waitFor();
   sh("orc compose -p blog down");
   await page.goto(`${ui.origin}/projects/shop`);
@@ -148,7 +149,9 @@ test("revisions show their differences, and roll back", async () => {
 test("a service that is removed or scaled to zero stays part of its project", async () => {
   await page.goto(`${ui.origin}/projects/shop`);
   await act(page, "Remove", "cache");
+  await link(page, "cache: Running").waitFor({ state: "detached" });
   await page.getByRole("button", { name: "Start project shop", exact: true }).click();
+  await shows(page, "Start project shop: done");
   await link(page, "cache: Running").waitFor();
   await act(page, "Scale", "cache", 0);
   await shows(region(page, "Scaled to zero"), "cache");
