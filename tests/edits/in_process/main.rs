@@ -14,6 +14,10 @@ mod writers;
 
 use crate::world::World;
 
+/// The system's allocator takes a seventh of these tests' time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Two tests share the seeds, so that they run in parallel.
 fn check_every_other_seed(offset: usize) {
     for seed in orc_edits::seeds(2000).skip(offset).step_by(2) {

@@ -1,11 +1,13 @@
 //! The downward API: resolves `fieldRef` and `resourceFieldRef`.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use k8s_openapi::api::core::v1::{Container, ResourceFieldSelector, ResourceRequirements};
 use orc_base::{Context, Error, Result};
 use orc_kube::Quantity;
 use orc_reconcile::object::ResourceExt;
+use regex::{Captures, Regex};
 
 use crate::desired::DesiredPod;
 use crate::translate::inputs::PodInputs;
@@ -57,19 +59,21 @@ fn format_map(map: &BTreeMap<String, String>) -> String {
 
 /// Quotes as Go's `strconv.Quote` does, whose counterpart programs parse these files with.
 fn quote(text: &str) -> String {
-    let mut quoted = String::from('"');
-    for c in text.chars() {
-        // Rust escapes a combining mark only at the start of a string.
-        let is_printable = c == '\'' || format!(" {c}").escape_debug().count() == 2;
-        match ("\"\\\x07\x08\x0c\n\r\t\x0b".find(c), u32::from(c)) {
-            (Some(index), _) => quoted.extend(['\\', char::from(b"\"\\abfnrtv"[index])]),
-            _ if is_printable => quoted.push(c),
-            (None, code @ ..0x80) => quoted += &format!("\\x{code:02x}"),
-            (None, code @ ..0x1_0000) => quoted += &format!("\\u{code:04x}"),
-            (None, code) => quoted += &format!("\\U{code:08x}"),
-        }
+    static ESCAPED: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r#"[^\pL\pM\pN\pP\pS ]|["\\]"#).expect("the pattern is valid"));
+    let escaped = ESCAPED.replace_all(text, |found: &Captures<'_>| {
+        String::from_iter(found[0].chars().map(escape))
+    });
+    format!("\"{escaped}\"")
+}
+
+fn escape(c: char) -> String {
+    match ("\"\\\x07\x08\x0c\n\r\t\x0b".find(c), u32::from(c)) {
+        (Some(index), _) => format!("\\{}", char::from(b"\"\\abfnrtv"[index])),
+        (None, code @ ..0x80) => format!("\\x{code:02x}"),
+        (None, code @ ..0x1_0000) => format!("\\u{code:04x}"),
+        (None, code) => format!("\\U{code:08x}"),
     }
-    quoted + "\""
 }
 
 /// The value of a `resourceFieldRef`, in units of its divisor and rounded up. A limit that is missing or zero
