@@ -80,7 +80,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("store", &["base"]),
-    ("kube", &["base", "identity"]),
+    ("kube", &["base", "identity", "tls"]),
     ("swarm", &["base", "host", "identity", "kube"]),
     ("marathon", &["kube", "swarm"]),
     ("mesos", &["base", "kube", "marathon", "swarm"]),

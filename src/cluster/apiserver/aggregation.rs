@@ -75,15 +75,15 @@ impl Aggregator {
         let mut request = self
             .outbound
             .request(method, &endpoint)?
-            .header("x-remote-user", &user.name);
+            .header("x-remote-user", user.name.as_bytes());
         for group in &user.groups {
-            request = request.header("x-remote-group", group);
+            request = request.header("x-remote-group", group.as_bytes());
         }
         for (key, values) in &user.extra {
             for value in values {
                 request = request.header(
                     format!("x-remote-extra-{}", orc_base::url::encode(key)),
-                    value,
+                    value.as_bytes(),
                 );
             }
         }

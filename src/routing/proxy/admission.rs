@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
-use hyper::header::{self, HeaderValue};
+use hyper::header;
 use hyper::{HeaderMap, Method, Response, StatusCode};
 use orc_host::ingress::access::{Access, AddressRange};
 use orc_host::ingress::table::{ListenerKind, Policy};
@@ -13,6 +13,7 @@ use orc_host::ingress::table::{ListenerKind, Policy};
 use crate::attempt::OutboundRequest;
 use crate::auth::{Authorizer, RouteAuth};
 use crate::client::Client;
+use crate::filters::header_value;
 use crate::forward::Forwarder;
 use crate::replay::ReplayBody;
 use crate::response::{self, Exchange, ResponseBody, rejection};
@@ -131,7 +132,7 @@ impl OriginalRequest {
             ("x-original-url", url.as_str()),
         ] {
             headers::remove_cgi_aliases(&mut map, name);
-            map.insert(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
+            map.insert(name, header_value(value).ok()?);
         }
         if let Some(host) = &authorizer.host {
             map.insert(header::HOST, host.clone());
@@ -174,7 +175,7 @@ pub(crate) async fn authenticate(
         if headers.get(header::AUTHORIZATION) == original.headers.get(header::AUTHORIZATION) {
             headers.remove(header::AUTHORIZATION);
         }
-        if let Ok(name) = HeaderValue::from_bytes(user.as_bytes()) {
+        if let Ok(name) = header_value(&user) {
             headers.insert("x-orc-user", name);
         }
         if let Some(record) = &mut exchange.record {
@@ -208,7 +209,7 @@ async fn authorize(
         ));
     };
     if let (StatusCode::UNAUTHORIZED, Some(url)) = (response.status(), &authorizer.spec.sign_in)
-        && let Some(Ok(location)) = original.expand(url).map(HeaderValue::try_from)
+        && let Some(Ok(location)) = original.expand(url).as_deref().map(header_value)
     {
         *response.status_mut() = StatusCode::FOUND;
         response.headers_mut().insert(header::LOCATION, location);

@@ -7,6 +7,7 @@ use hyper::HeaderMap;
 use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
 use orc_host::ingress::table::Affinity;
 
+use crate::filters::header_value;
 use crate::upstream::Upstream;
 
 /// FNV-1a, which stays the same across releases.
@@ -53,8 +54,7 @@ pub(crate) fn set_cookie(
 ) {
     let token = token(endpoint);
     if cookie_token(spec, request) != Some(token)
-        && let Ok(cookie) =
-            HeaderValue::try_from(format!("{}={token:x}; {}", spec.cookie, spec.attributes))
+        && let Ok(cookie) = header_value(&format!("{}={token:x}; {}", spec.cookie, spec.attributes))
     {
         response.append(SET_COOKIE, cookie);
     }

@@ -5,6 +5,7 @@ use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method};
 use orc_host::ingress::table::Cors;
 
+use crate::filters::header_value;
 use crate::headers;
 
 pub(crate) fn is_preflight(head: &Parts) -> bool {
@@ -63,7 +64,7 @@ pub(crate) fn response_headers(spec: &Cors, head: &Parts) -> Vec<(HeaderName, He
     }
     let present = all.into_iter().filter(|(_, value)| !value.is_empty());
     present
-        .filter_map(|(name, value)| Some((name, value.parse().ok()?)))
+        .filter_map(|(name, value)| Some((name, header_value(&value).ok()?)))
         .collect()
 }
 

@@ -20,6 +20,7 @@ use crate::admission::{self, OriginalRequest};
 use crate::attempt::OutboundRequest;
 use crate::client::Client;
 use crate::compress::Coding;
+use crate::filters::header_value;
 use crate::origin::Origin;
 use crate::otlp::{self, Span};
 use crate::path::Path;
@@ -446,6 +447,6 @@ fn redirect(
         response::fixed(StatusCode::from_u16(spec.status).ok()?, None, String::new());
     response
         .headers_mut()
-        .insert(header::LOCATION, location.parse().ok()?);
+        .insert(header::LOCATION, header_value(&location).ok()?);
     Some(response)
 }

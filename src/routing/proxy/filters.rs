@@ -64,8 +64,9 @@ pub(crate) fn header_name(name: &str) -> Result<HeaderName> {
     name.parse().map_err(|_| invalid("header name", name))
 }
 
+/// Users' text is sent as UTF-8, which the conversions of [`HeaderValue`] from strings refuse.
 pub(crate) fn header_value(value: &str) -> Result<HeaderValue> {
-    value.parse().map_err(|_| invalid("header value", value))
+    HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid("header value", value))
 }
 
 pub(crate) struct Edits {

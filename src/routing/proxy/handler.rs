@@ -13,6 +13,7 @@ use orc_host::ingress::table::{Fallback, Policy};
 use crate::admission::{self, OriginalRequest};
 use crate::attempt::OutboundRequest;
 use crate::decision::{Decision, decide};
+use crate::filters::header_value;
 use crate::forward::Forwarder;
 use crate::response::{self, Exchange, ResponseBody, relay};
 use crate::route::Route;
@@ -138,8 +139,7 @@ async fn fallback_response(
             content_type,
             body,
         }) => {
-            let content_type = content_type
-                .parse()
+            let content_type = header_value(content_type)
                 .ok()
                 .filter(|_| !content_type.is_empty());
             response::fixed(

@@ -67,7 +67,7 @@ impl ClusterPort {
             .header(CONNECTION, "Upgrade")
             .header(UPGRADE, "tcp");
         if let Identity::Token(token) = &access.identity {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+            request = request.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
         }
         let request = request.body(String::new()).map_err(transport_error)?;
         let response = orc_tls::http::send(stream, request)

@@ -59,7 +59,7 @@ pub(super) async fn to_workload(
     if resource.proxy_path.is_empty() && matches!(head.method, Method::GET | Method::HEAD) {
         let mut reply = response::text(301, "");
         reply.headers_mut().extend(
-            HeaderValue::from_str(&format!("{}/{query}", head.uri.path()))
+            HeaderValue::from_bytes(format!("{}/{query}", head.uri.path()).as_bytes())
                 .ok()
                 .map(|to| (LOCATION, to)),
         );

@@ -82,7 +82,7 @@ impl FailoverClient {
 
     /// Sends a bearer token with each request. Fails with `Invalid` if it is not a valid header value.
     pub(super) fn with_token(mut self, token: &str) -> orc_base::Result<Self> {
-        let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
+        let mut value = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes())
             .map_err(|_| Error::invalid("the bearer token contains invalid characters"))?;
         value.set_sensitive(true);
         self.authorization = Some(value);

@@ -125,7 +125,7 @@ impl Client {
         ];
         for header in &self.headers {
             if !header.value.is_empty() || defaults.iter().all(|(name, _)| *name != *header.name) {
-                request = request.header(&header.name, &header.value);
+                request = request.header(&header.name, header.value.as_bytes());
             }
         }
         for (name, value) in defaults {

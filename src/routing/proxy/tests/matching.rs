@@ -255,7 +255,7 @@ async fn edits_headers_and_rewrites() {
     filters.request_headers.set = vec![("A".into(), "set".into())];
     filters.request_headers.add = vec![("b".into(), "added".into())];
     filters.request_headers.remove = vec!["C".into()];
-    filters.response_headers.set = vec![("backend".into(), "hidden".into())];
+    filters.response_headers.set = vec![("backend".into(), "caché".into())];
     filters.rewrite = Rewrite {
         host: Some("inner.test".into()),
         path: Some("/new".into()),
@@ -281,7 +281,7 @@ async fn edits_headers_and_rewrites() {
         "set",
         "1|added",
         "",
-        "hidden",
+        "caché",
         "inner.test",
         "shop.test",
         "/new?q",

@@ -348,7 +348,7 @@ pub(super) fn request(
         request = request.header("host", "shop.test");
     }
     let request = headers.iter().fold(request, |request, (name, value)| {
-        request.header(*name, *value)
+        request.header(*name, value.as_bytes())
     });
     request.body(body).unwrap()
 }
@@ -418,7 +418,7 @@ impl Reply {
             .headers
             .get_all(name)
             .iter()
-            .map(|value| value.to_str().unwrap());
+            .map(|value| str::from_utf8(value.as_bytes()).unwrap());
         values.collect::<Vec<_>>().join("|")
     }
 
