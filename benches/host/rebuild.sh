@@ -20,6 +20,7 @@ create_project() {
 
 # ssh://server reaches this host with a round trip of 50 ms.
 configure_ssh() {
+    [ ! -e ~root/.ssh/id_ed25519 ] || return 0
     mkdir -p /run/sshd ~root/.ssh
     ssh-keygen -A >log
     ssh-keygen -q -t ed25519 -N '' -f ~root/.ssh/id_ed25519
