@@ -1,7 +1,7 @@
 //! The Rabin fingerprint of a sliding window, by which restic's format cuts files into chunks.
 //!
 //! This replaces the crate `rustic_cdc`, with the names that `rustic_core` uses. `rustic_core` 0.13 makes a new
-//! fingerprint for each file, and that crate divides 16,000 polynomials for its tables: 0.3 ms, or five sixths of a
+//! fingerprint for each file, and that crate divides 16,000 polynomials for its tables: that was most of the time of a
 //! backup of small files. The fingerprints are the same, so new backups share their chunks with older ones.
 
 /// A polynomial over GF(2). Bit `n` is the coefficient of xⁿ.
