@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use orc_base::route::Route;
 use orc_base::{Name, Result, Time, route};
+pub use orc_compose::record::paths::{CHECKOUT_DIR, is_in_checkout};
 use serde::{Deserialize, Serialize};
 
 /// The only route of a webhook's listener.
@@ -21,15 +22,8 @@ pub const USER: &str = "orc-source";
 pub const STOP: &str = "stop";
 /// In the environment of a [`Job`]: the only host that may see the source's SSH key.
 pub const HOST_VARIABLE: &str = "SOURCE_HOST";
-/// In [`Job::directory`]. It has the same path for every commit, and exists only while a job runs.
-pub const CHECKOUT_DIR: &str = ".orc-checkout";
 /// In [`Job::directory`].
 pub const REPORT_FILE: &str = "report.json";
-
-/// Whether a path is in a source's checkout. No container may mount one, so it counts as absent from the server.
-pub fn is_in_checkout(path: &Path) -> bool {
-    path.iter().any(|name| name == CHECKOUT_DIR)
-}
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]

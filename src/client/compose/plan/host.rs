@@ -15,6 +15,7 @@ use crate::plan::observation::{Activity, Desired, Observation, Resource, Role, W
 use crate::plan::writers::{Writes, mounts_on_host};
 use crate::plan::{Plan, Up, claims, orphans, resources};
 use crate::record::data::DataSource;
+use crate::record::paths::is_in_checkout;
 use crate::state::labels;
 use crate::state::observe::{Observed, is_hook, is_one_off, label};
 
@@ -272,8 +273,9 @@ fn is_from_project_files(project: &Project, container: &Container) -> bool {
     // A restore deploys from a temporary directory and keeps the names of the files, which may have been in
     // any directory above them.
     let first = files.clone().next().map(Path::new);
-    let elsewhere =
-        first.filter(|file| directory.is_some_and(|directory| !file.starts_with(directory)));
+    let elsewhere = first.filter(|file| {
+        directory.is_some_and(|directory| is_in_checkout(directory) && !file.starts_with(directory))
+    });
     directory
         .into_iter()
         .chain([&*project.working_dir])

@@ -57,6 +57,15 @@ pub fn relative_path(project: &Project, path: &Path) -> String {
     files::relative(&project.working_dir, path)
 }
 
+/// The checkout of a Git source's job or of a restore, which exists only while that runs. A source's has the
+/// same path for every commit.
+pub const CHECKOUT_DIR: &str = ".orc-checkout";
+
+/// Whether a path is in a source's checkout. No container may mount one, so it counts as absent from the server.
+pub fn is_in_checkout(path: &Path) -> bool {
+    path.iter().any(|name| name == CHECKOUT_DIR)
+}
+
 pub fn is_project_volume(project: &Project, volume: &str) -> bool {
     let rest = volume.strip_prefix(&project.name).unwrap_or_default();
     rest.starts_with(BIND_VOLUME) || rest.starts_with(FILE_VOLUME)

@@ -157,20 +157,25 @@ async fn containers_of_other_files_are_orphans_only_as_docker() {
 
 #[tokio::test]
 async fn restored_containers_are_orphans_in_another_checkout() {
-    let host = fake_host();
-    let mut restored = project(TWO);
-    restored.working_dir = "/tmp/restore".into();
-    restored.files = vec!["/old/compose.yaml".into()];
-    plan_and_apply(&host, &restored, &up()).await.unwrap();
-    let mut next = project("services: {c: {image: busybox, command: sleep 1}}");
     let goal = Goal::Up(Up {
         remove_orphans: true,
         ..Up::default()
     });
-    for (file, removed) in [("compose.yaml", 2), ("other.yaml", 0)] {
+    for (directory, file, removed) in [
+        ("/tmp/.orc-checkout/shop", "compose.yaml", 2),
+        ("/tmp/.orc-checkout/shop", "other.yaml", 0),
+        // Deployed with `--project-directory`, and not restored.
+        ("/srv/shop", "compose.yaml", 0),
+    ] {
+        let host = fake_host();
+        let mut old = project(TWO);
+        old.working_dir = directory.into();
+        old.files = vec!["/old/compose.yaml".into()];
+        plan_and_apply(&host, &old, &up()).await.unwrap();
+        let mut next = project("services: {c: {image: busybox, command: sleep 1}}");
         next.files[0].set_file_name(file);
         let plan = plan_of(&host, &next, &goal).await.unwrap();
-        assert_eq!(plan.removed().count(), removed, "{file}");
+        assert_eq!(plan.removed().count(), removed, "{directory} {file}");
     }
 }
 
