@@ -21,7 +21,7 @@ tear_down() {
     umount --lazy disk
     rm -rf disk.img run orc restic cache ./*.times
 }
-trap 'tear_down; rm -rf --one-file-system "$directory"' EXIT
+trap 'tear_down; find /sys/fs/cgroup -type d -path "*$ORC_CGROUP_PARENT*" -delete; rm -rf --one-file-system "$directory"' EXIT
 ip link set lo up
 mkdir disk
 echo password >key
