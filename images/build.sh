@@ -13,8 +13,7 @@ mkdir -p "$out"
 
 # What only costs space in an image, and device nodes, which the engine makes itself.
 slim() {
-    rm -rf "$1"/usr/share/{doc,man,locale,info}/* "$1"/var/lib/apt/lists/* \
-        "$1"/var/cache/apt/* "$1"/var/log/* "${1:?}"/dev/* "$1"/run/* "$1"/tmp/*
+    rm -rf "${1:?}"/{usr/share/{doc,man,locale,info},var/{lib/apt/lists,cache/apt,log},dev,run,tmp}/*
     rm -f "$1/etc/resolv.conf" "$1/etc/hostname"
 }
 

@@ -86,7 +86,7 @@ done
 
 # Stored markers decide about a directory without a record.
 markers=$SOURCE/tests/fixtures/optional-members/markers
-cp -r "$markers/." "$data"
+cp -R "$markers/." "$data"
 retry works
 retry test ! -e "$data/volumes/removed"
 retry is_named "containers/$(ls "$markers/containers")/container.json"
