@@ -3,7 +3,8 @@
 //! The stream carries HTTP/2, and each connection is a `CONNECT` request: to `orc:0` for the daemon's socket,
 //! or to an `IP:PORT` that the remote end can reach. `OPTIONS` serves as a ping.
 
-use std::convert::Infallible;
+mod compression;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -12,11 +13,12 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
 use hyper::service::service_fn;
+use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use orc_base::{Context, Error, Result};
 use orc_host::container::sandbox::Connection;
-use tokio::io::{AsyncWriteExt, copy, split};
+use tokio::io::{AsyncWriteExt, BufReader, copy, split};
 use tokio::net::TcpStream;
 
 use crate::client::Client;
@@ -30,6 +32,7 @@ const MAX_STREAMS: u32 = 1000;
 const STREAM_WINDOW: u32 = 4 << 20;
 /// The most that HTTP/2 allows, so that unread streams do not stall the others.
 const TOTAL_WINDOW: u32 = i32::MAX.unsigned_abs();
+const READ_BYTES: usize = 64 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The client's end. Clones share the stream.
@@ -37,8 +40,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Tunnel(SendRequest<Full<Bytes>>);
 
 impl Tunnel {
-    /// Returns once [`serve`] has responded at the other end of `stream`.
-    pub async fn open(stream: impl Connection + 'static) -> Result<Self> {
+    /// Returns once [`serve`] has responded at the other end of `stream`. The same round trip connects to the
+    /// daemon, if that is possible.
+    pub async fn open(
+        stream: impl Connection + 'static,
+    ) -> Result<(Self, Option<Box<dyn Connection>>)> {
         let (sender, connection) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(TOTAL_WINDOW)
@@ -51,8 +57,9 @@ impl Tunnel {
             }
         });
         let tunnel = Self(sender);
-        tunnel.request(Method::OPTIONS, "http://orc/").await?;
-        Ok(tunnel)
+        let ping = tunnel.request(Method::OPTIONS, "http://orc/");
+        let (ping, connection) = tokio::join!(ping, tunnel.connect(None));
+        ping.map(|_| (tunnel, connection.ok()))
     }
 
     /// Whether the stream has ended.
@@ -64,16 +71,17 @@ impl Tunnel {
     pub async fn connect(&self, address: Option<SocketAddr>) -> Result<Box<dyn Connection>> {
         let target = address.map_or(DAEMON.to_owned(), |address| address.to_string());
         let response = self.request(Method::CONNECT, &target).await?;
+        let is_framed = response.headers().contains_key(compression::HEADER);
         let upgraded = hyper::upgrade::on(response).await;
-        Ok(Box::new(TokioIo::new(
-            upgraded.map_err(|error| connection_error(&error))?,
-        )))
+        let upgraded = upgraded.map_err(|error| connection_error(&error))?;
+        Ok(connection(upgraded, is_framed))
     }
 
     async fn request(&self, method: Method, target: &str) -> Result<Response<Incoming>> {
         let request = Request::builder()
             .method(method)
             .uri(target)
+            .header(compression::HEADER, 1)
             .body(Full::default());
         let request = request.map_err(|error| Error::invalid(error.to_string()))?;
         let response = self.0.clone().send_request(request).await;
@@ -86,21 +94,35 @@ impl Tunnel {
     }
 }
 
+fn connection(upgraded: Upgraded, is_framed: bool) -> Box<dyn Connection> {
+    let stream = TokioIo::new(upgraded);
+    if is_framed {
+        Box::new(compression::wrap(stream))
+    } else {
+        Box::new(stream)
+    }
+}
+
 fn connection_error(error: &hyper::Error) -> Error {
     Error::unavailable(error.to_string())
 }
 
 /// Serves a [`Tunnel`] on `stream` until the client disconnects.
 pub async fn serve(stream: impl Connection + 'static, daemon: Client) {
-    let service = service_fn(move |request| {
+    let service = service_fn(move |request: Request<Incoming>| {
         let daemon = daemon.clone();
         async move {
             let mut response = Response::new(Full::<Bytes>::default());
-            if let Err(error) = accept(request, &daemon).await {
+            let offer = request.headers().get(compression::HEADER).cloned();
+            let is_framed = offer.is_some();
+            if let Some(offer) = offer {
+                response.headers_mut().insert(compression::HEADER, offer);
+            }
+            if let Err(error) = accept(request, &daemon, is_framed).await {
                 *response.status_mut() = StatusCode::BAD_GATEWAY;
                 *response.body_mut() = error.to_string().into();
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
@@ -114,7 +136,7 @@ pub async fn serve(stream: impl Connection + 'static, daemon: Client) {
     }
 }
 
-async fn accept(request: Request<Incoming>, daemon: &Client) -> Result<()> {
+async fn accept(request: Request<Incoming>, daemon: &Client, is_framed: bool) -> Result<()> {
     if request.method() != Method::CONNECT {
         return Ok(());
     }
@@ -130,9 +152,10 @@ async fn accept(request: Request<Incoming>, daemon: &Client) -> Result<()> {
         stream.set_nodelay(true)?;
         Box::new(stream)
     };
+    let server = BufReader::with_capacity(READ_BYTES, server);
     tokio::spawn(async move {
         if let Ok(client) = hyper::upgrade::on(request).await
-            && let Err(error) = splice(TokioIo::new(client), server).await
+            && let Err(error) = splice(connection(client, is_framed), server).await
         {
             tracing::debug!(%error, "tunneled connection failed");
         }

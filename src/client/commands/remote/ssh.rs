@@ -51,25 +51,26 @@ impl Ssh {
         }
     }
 
-    /// Returns the open tunnel, or starts a new one.
-    async fn tunnel(&self) -> Result<Tunnel> {
+    /// Returns the open tunnel, or starts a new one, which comes with a connection to the daemon.
+    async fn tunnel(&self) -> Result<(Tunnel, Option<Box<dyn Connection>>)> {
         let mut session = self.session.lock().await;
         if let Some((tunnel, _)) = session.as_ref().filter(|(tunnel, _)| !tunnel.is_closed()) {
-            return Ok(tunnel.clone());
+            return Ok((tunnel.clone(), None));
         }
-        let started = self
+        let (tunnel, connection, child) = self
             .start()
             .await
             .context(|| format!("connect to {self}"))?;
-        Ok(session.insert(started).0.clone())
+        *session = Some((tunnel.clone(), child));
+        Ok((tunnel, connection))
     }
 
-    async fn start(&self) -> Result<(Tunnel, Child)> {
+    async fn start(&self) -> Result<(Tunnel, Option<Box<dyn Connection>>, Child)> {
         let mut child = spawn(&mut self.command().await)?;
         let pipes = child.stdout.take().zip(child.stdin.take());
         let (output, input) = pipes.ok_or_else(|| Error::internal("ssh has no pipes"))?;
         match timeout(LOGIN_TIMEOUT, Tunnel::open(tokio::io::join(output, input))).await {
-            Ok(Ok(tunnel)) => return Ok((tunnel, child)),
+            Ok(Ok((tunnel, connection))) => return Ok((tunnel, connection, child)),
             Ok(Err(_)) => {}
             Err(_) => {
                 let seconds = LOGIN_TIMEOUT.as_secs();
@@ -168,7 +169,10 @@ pub(crate) fn quote(word: &str) -> String {
 #[async_trait]
 impl Dial for Ssh {
     async fn dial(&self) -> Result<Box<dyn Connection>> {
-        let connection = self.tunnel().await?.connect(None).await;
+        let connection = match self.tunnel().await? {
+            (_, Some(connection)) => Ok(connection),
+            (tunnel, None) => tunnel.connect(None).await,
+        };
         connection.context(|| format!("connect to {self}"))
     }
 
@@ -177,7 +181,7 @@ impl Dial for Ssh {
     }
 
     async fn forward(&self, address: SocketAddr) -> Result<SocketAddr> {
-        let tunnel = self.tunnel().await?;
+        let (tunnel, _) = self.tunnel().await?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
         let listener = listener.context(|| format!("listen on loopback to forward {address}"))?;
         let local = listener.local_addr()?;
