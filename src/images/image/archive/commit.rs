@@ -12,8 +12,6 @@ use crate::pack::blob::{self, LayerBlob};
 use crate::pack::layer::PackOptions;
 use crate::pack::mount_stubs::MountStubs;
 use crate::store::{Commit, Ingest};
-use orc_archive::compression::Compression;
-use orc_archive::stream::StreamMonitor;
 use orc_registry::oci::config::{self, ConfigFile, MAX_LAYERS};
 use orc_registry::oci::manifest::{DOCKER_LAYER_GZIP, Descriptor, OCI_LAYER_GZIP};
 
@@ -54,18 +52,8 @@ pub(crate) fn commit(
         clamp: None,
         root: Some(store.layers().root_attrs(&file.diff_ids)?),
     };
-    let layer = blob::blob_without_stubs(content, upper, Compression::Gzip, &pack, Some(stubs))
+    let layer = blob::commit(content, store.layers(), upper, &pack, stubs)
         .context(|| "create a layer from the container's changes")?;
-    // Unpack the blob instead of copying the directory, so that the local layer matches what others will
-    // pull.
-    let source = content.open_blob(&layer.blob.digest)?;
-    let layers = store.layers();
-    layers.unpack(
-        &layer.diff_id,
-        source,
-        &StreamMonitor::default(),
-        &mut |_| (),
-    )?;
     let file = build_config(file, &layer, options, now);
     let blobs = parent_manifest
         .layers

@@ -17,6 +17,7 @@ use crate::store::content::Content;
 use crate::store::layers::Layers;
 use orc_archive::compression::Compression;
 use orc_archive::pipe::ChunkWriter;
+use orc_archive::stream::StreamMonitor;
 use orc_registry::oci::manifest::Descriptor;
 
 const CHUNKS_IN_FLIGHT: usize = 6;
@@ -40,20 +41,26 @@ pub fn blob(
     compression: Compression,
     options: &PackOptions,
 ) -> Result<LayerBlob> {
-    blob_without_stubs(content, upper, compression, options, None)
-}
-
-/// Like [`blob`], but excludes mount stubs.
-pub fn blob_without_stubs(
-    content: &Content,
-    upper: &Path,
-    compression: Compression,
-    options: &PackOptions,
-    stubs: Option<&MountStubs>,
-) -> Result<LayerBlob> {
-    let pack = |out: &mut dyn Write| layer::layer_without_stubs(upper, out, options, stubs);
+    let pack = |out: &mut dyn Write| layer::layer(upper, out, options);
     tee(content, compression, pack, |chunks| Ok(hash(&chunks)))
         .context(|| format!("create a layer from {}", upper.display()))
+}
+
+/// Like [`blob`], but excludes a container's mount stubs. Also unpacks the archive into `layers`, so that the
+/// local layer matches what others will pull.
+pub(crate) fn commit(
+    content: &Content,
+    layers: &Layers,
+    upper: &Path,
+    options: &PackOptions,
+    stubs: &MountStubs,
+) -> Result<LayerBlob> {
+    let pack = |out: &mut dyn Write| layer::layer_without_stubs(upper, out, options, Some(stubs));
+    tee(content, Compression::Gzip, pack, |chunks| {
+        let monitor = StreamMonitor::default();
+        let unpacked = layers.unpack_unknown(ChunkReader::new(chunks), &monitor, &mut |_| ())?;
+        Ok(unpacked.stream.digest)
+    })
 }
 
 /// Like [`blob`], with the additional entries of `fill`. Also stores the result in `layers`.
@@ -67,10 +74,7 @@ pub fn blob_and_layer(
 ) -> Result<LayerBlob> {
     let pack = |out: &mut dyn Write| layer::pack(upper, out, options, None, fill);
     tee(content, compression, pack, |chunks| {
-        layers.unpack_built(BufReader::new(ChunkReader {
-            chunks,
-            current: Bytes::new(),
-        }))
+        layers.unpack_built(BufReader::new(ChunkReader::new(chunks)))
     })
 }
 
@@ -110,6 +114,13 @@ fn tee(
 struct ChunkReader {
     chunks: Receiver<Bytes>,
     current: Bytes,
+}
+
+impl ChunkReader {
+    fn new(chunks: Receiver<Bytes>) -> Self {
+        let current = Bytes::new();
+        Self { chunks, current }
+    }
 }
 
 impl Read for ChunkReader {
