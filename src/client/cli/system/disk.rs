@@ -42,11 +42,18 @@ impl Df {
 
 pub(crate) async fn report(session: &Session) -> orc_base::Result<disk_usage::Report> {
     let host = session.host().await?;
+    let (query, filter) = (UsageQuery::everything(), ContainerFilter::everything());
+    let (usage, images, containers, volumes) = tokio::try_join!(
+        host.disk_usage(&query),
+        host.list_images(),
+        host.list_containers(&filter),
+        host.list_volumes(),
+    )?;
     Ok(disk_usage::Report {
-        usage: host.disk_usage(&UsageQuery::everything()).await?,
-        images: host.list_images().await?,
-        containers: host.list_containers(&ContainerFilter::everything()).await?,
-        volumes: host.list_volumes().await?,
+        usage,
+        images,
+        containers,
+        volumes,
         now: session.now(),
     })
 }

@@ -7,13 +7,22 @@ use orc_host::container::{Container, HealthStatus, State};
 use crate::convert::namespace::{self, DEFAULT_NETWORK};
 use crate::convert::{container, readback};
 use crate::wire::container as wire;
+use crate::wire::host_config::HostConfig;
 
-/// With `extended`, the row embeds the inspect response, which saves orc's client one request per container.
-pub(crate) fn to_wire(container: &Container, now: Time, extended: bool) -> Result<wire::Summary> {
-    let inspect = match extended {
-        true => Some(Box::new(container::to_wire(container, true)?)),
-        false => None,
+/// The row for orc's client, which reads only what [`container::from_wire`] needs.
+pub(crate) fn to_extended_wire(container: &Container) -> Result<wire::Summary> {
+    let inspect = wire::Inspect {
+        host_config: HostConfig::default(),
+        ..container::to_wire(container, true)?
     };
+    Ok(wire::Summary {
+        id: container.id.clone(),
+        orc_inspect: Some(Box::new(inspect)),
+        ..Default::default()
+    })
+}
+
+pub(crate) fn to_wire(container: &Container, now: Time) -> Result<wire::Summary> {
     let mut networks = container::networks(container, false);
     readback::complete_endpoints(&mut networks.0, container);
     Ok(wire::Summary {
@@ -33,7 +42,6 @@ pub(crate) fn to_wire(container: &Container, now: Time, extended: bool) -> Resul
         },
         network_settings: wire::SummaryNetworks { networks },
         mounts: readback::mount_points(container)?,
-        orc_inspect: inspect,
         ..Default::default()
     })
 }
@@ -138,7 +146,7 @@ mod tests {
                 .list_containers(&ContainerFilter::everything())
                 .await
                 .unwrap();
-            to_wire(&all[0], later, false).unwrap()
+            to_wire(&all[0], later).unwrap()
         };
         host.create_container(Some("web"), &spec).await.unwrap();
         assert_eq!(

@@ -86,7 +86,13 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
     let now = call.now();
     let mut rows = containers
         .iter()
-        .map(|container| summary::to_wire(container, now, call.is_extended()))
+        .map(|container| {
+            if call.is_extended() {
+                summary::to_extended_wire(container)
+            } else {
+                summary::to_wire(container, now)
+            }
+        })
         .collect::<Result<Vec<_>>>()?;
     if !call.is_extended() {
         replace_moved_tags(&call, &mut rows).await;

@@ -68,7 +68,7 @@ async fn container_rows(call: &Call, usage: &DiskUsage) -> Result<Vec<wire::cont
     found
         .iter()
         .map(|container| {
-            let mut row = summary::to_wire(container, now, false)?;
+            let mut row = summary::to_wire(container, now)?;
             if let Some(size) = sizes.get(&container.id) {
                 (row.size_rw, row.size_root_fs) = (Some(size.0), Some(size.0 + size.1));
             }

@@ -128,6 +128,7 @@ wire! {
         app_armor_profile: String,
         #[serde(rename = "ExecIDs")]
         exec_ids: Option<Vec<String>>,
+        #[serde(skip_serializing_if = "crate::wire::json::is_zero")]
         host_config: HostConfig,
         graph_driver: GraphDriver,
         mounts: Vec<MountPoint>,

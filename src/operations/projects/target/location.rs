@@ -21,13 +21,7 @@ pub(crate) async fn find(world: &World, project: &str) -> Result<Deployment> {
     if world.is_scoped() {
         return Ok(Deployment::Only(Location::Cluster));
     }
-    let filter = ContainerFilter::labelled(labels::PROJECT, project);
-    let host = world.host.clone();
-    let (containers, is_manager) =
-        tokio::try_join!(host.list_containers(&filter), world.is_manager())?;
-    let on_host = containers
-        .iter()
-        .any(|container| container.spec.sandbox.is_none() && !names::is_one_off(container));
+    let (on_host, is_manager) = tokio::try_join!(is_on_host(world, project), world.is_manager())?;
     let on_cluster = is_manager
         && match async { Deployed::read(&*world.membership.services().await?, project).await }.await
         {
@@ -44,6 +38,24 @@ pub(crate) async fn find(world: &World, project: &str) -> Result<Deployment> {
         (false, true) => Deployment::Only(Location::Cluster),
         (true, true) => Deployment::Both,
     })
+}
+
+async fn is_on_host(world: &World, project: &str) -> Result<bool> {
+    // Every command asks this, and the newest container usually answers it.
+    for limit in [Some(1), None] {
+        let filter = ContainerFilter {
+            limit,
+            ..ContainerFilter::labelled(labels::PROJECT, project)
+        };
+        let containers = world.host.list_containers(&filter).await?;
+        let is_found = containers
+            .iter()
+            .any(|container| container.spec.sandbox.is_none() && !names::is_one_off(container));
+        if is_found || containers.is_empty() {
+            return Ok(is_found);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether a project without services still has overlay networks, or data that only another node holds. On
