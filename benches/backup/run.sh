@@ -89,6 +89,10 @@ for megabytes in ${BENCH_MEGABYTES-10000}; do
         for file in 2 3; do head --bytes $((megabytes * 5))kB /dev/urandom 1<>"$data/$file"; done
         compare incremental
         freeze '1 % in use'
+        measure restic-restore restic restore --repo restic --target disk/restored latest
+        rm -r disk/restored && sync
+        measure orc-restore orc backup restore --force --discard-replaced
+        ratio "$title, restore: orc / restic" '<= 1' orc-restore restic-restore
         rm -r restic
         WRITTEN='*' measure up orc up -d
         sleep 1

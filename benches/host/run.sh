@@ -14,6 +14,7 @@ ln -s "$orc" "$directory/orc"
 ln -s "$PWD/target/images" "$directory/images"
 cat benches/measure.sh benches/host/{parts,pull,rebuild,stack,swarm,sweep}.sh >"$directory/lib.sh"
 cp benches/host/delay.py target/vm/images/{flask,nginx,postgres}.tar "$directory"
+install -D "$(command -v kubectl)" "$directory/bin/kubectl"
 strip -o "$directory/stripped" "$orc"
 # shellcheck source=benches/measure.sh
 . benches/measure.sh

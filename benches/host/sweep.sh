@@ -1,17 +1,17 @@
 # shellcheck shell=bash disable=SC2016 # Another shell expands the commands.
-# The part `sweep`: commands that orc shares with Docker and Compose, on small and large inputs, locally and over SSH.
-# The log has every ratio, and the report the five worst.
+# The part `sweep`: commands that orc shares with Docker, Compose and kubectl, on small and large inputs, locally and
+# over SSH. The log has every ratio, and the report the five worst.
 
 # COMMAND and PREPARATION are lines for bash, in which $E is the client and $N the round.
 sweep() { # TITLE COMMAND [PREPARATION]
     local name=sweep$((++swept)) engine round
     for round in 1 2 3; do
-        for engine in orc docker; do
-            measure first env E="$engine $CLIENT_FLAGS" ENGINE=$engine N="$swept$round" bash -ec "${3:-}"
-            alone $engine-$name env E="$engine $CLIENT_FLAGS" ENGINE=$engine N="$swept$round" bash -eo pipefail -c "$2"
+        for engine in orc "${PEER,}"; do
+            measure first env E="$engine $CLIENT_FLAGS" ENGINE="$engine" N="$swept$round" bash -ec "${3:-}"
+            alone "$engine-$name" env E="$engine $CLIENT_FLAGS" ENGINE="$engine" N="$swept$round" bash -eo pipefail -c "$2"
         done
     done
-    ratio "$1${CLIENT_FLAGS:+, over SSH}: Docker / orc" '>= 2' docker-$name orc-$name | tee -a sweep.figures | sed 's/^figure/sweep/'
+    ratio "$1${CLIENT_FLAGS:+, over SSH}: $PEER / orc" '>= 2' "${PEER,}-$name" orc-$name | tee -a sweep.figures | sed 's/^figure/sweep/'
 }
 
 sweep_files() {
@@ -50,6 +50,60 @@ sweep_locally() {
     sweep 'push of a large image' '$E push localhost:5000/fresh$N' 'fresh_image $ENGINE; $E tag fresh$N localhost:5000/fresh$N'
 }
 
+sweep_watch() {
+    local engine watchers=()
+    for engine in orc docker; do
+        mkdir -p "$DISK/watch-$engine/src"
+        printf 'FROM busybox\nCOPY src /src\nCMD ["httpd", "-f", "-h", "/src"]\n' >"$DISK/watch-$engine/Dockerfile"
+        echo "services: {web: {build: ., stop_signal: KILL, ports: ['$(watch_port $engine):80'],
+            develop: {watch: [{action: sync, path: src, target: /src}]}}}" >"$DISK/watch-$engine/compose.yaml"
+        $engine compose --project-directory "$DISK/watch-$engine" watch &>watch-$engine.log &
+        watchers+=($!)
+        timeout 60 sh -c "until grep -qi 'watch enabled' watch-$engine.log; do sleep 0.1; done" || { cat watch-$engine.log; exit 1; }
+    done
+    sweep 'watch, until a changed file is served' 'echo $N >$DISK/watch-$ENGINE/src/f; until_served $(watch_port $ENGINE) $N' 'sleep 1'
+    kill "${watchers[@]}"
+    wait "${watchers[@]}" || true
+}
+
+watch_port() { if [ "$1" = orc ]; then echo 8083; else echo 8084; fi; }
+
+until_served() { # PORT TEXT
+    for _ in {1..1000}; do
+        [ "$(curl -s --max-time 1 "http://127.0.0.1:$1/f")" != "$2" ] || return 0
+        sleep 0.01
+    done
+    return 1
+}
+
+# Each engine is a cluster of one node.
+sweep_swarm() {
+    measure first orc swarm init --advertise-addr 127.0.0.1
+    measure first docker swarm init --advertise-addr 127.0.0.1:2378 --listen-addr 127.0.0.1:2378 --data-path-port 4790
+    echo 'services: {web: {image: busybox, command: sleep 9999, stop_signal: KILL, environment: {V: $N}}}' >stack.yaml
+    local deploy='$E stack deploy --detach=false --resolve-image never -c stack.yaml app'
+    for engine in orc docker; do measure first env E=$engine N=0 bash -c "$deploy"; done
+    sweep 'stack deploy with a change' "$deploy"
+    sweep 'up with a change on a cluster, against stack deploy' \
+        "if [ \$ENGINE = orc ]; then orc up -d --wait --cluster -f stack.yaml -p other; else $deploy; fi" \
+        '[ $ENGINE != orc ] || N=0 orc up -d --wait --cluster -f stack.yaml -p other'
+    for query in 'node ls' 'service ls' 'service ps app_web' 'stack ps app'; do sweep "$query" "\$E $query"; done
+    sweep 'secret create and rm' '$E secret create s$N stack.yaml; $E secret rm s$N'
+    measure first docker swarm leave --force
+}
+
+# Both clients use orc's API server.
+sweep_kubectl() {
+    local PEER=kubectl PATH=$DISK/bin:$PATH count
+    orc kube config >kubeconfig
+    for count in 1 100; do
+        local write="printf -- \"---\\n{apiVersion: v1, kind: ConfigMap, metadata: {name: \$ENGINE-\$N-%d}}\\n\" {1..$count} >objects.yaml"
+        sweep "apply of ConfigMaps, $count in a file" '$E apply --kubeconfig kubeconfig -f objects.yaml' "$write"
+        sweep "delete of ConfigMaps, $count in a file" '$E delete --kubeconfig kubeconfig -f objects.yaml' "$write; orc apply -f objects.yaml"
+    done
+    measure first orc swarm leave --force
+}
+
 # A large root file system that no engine has seen.
 fresh_archive() {
     cp /run/images/python.tar "$DISK/unique.tar"
@@ -63,9 +117,9 @@ fresh_image() { # ENGINE
 }
 
 part_sweep() {
-    local swept=0 CLIENT_FLAGS=
+    local swept=0 CLIENT_FLAGS='' PEER=Docker
     export DISK
-    export -f fresh_archive fresh_image
+    export -f fresh_archive fresh_image watch_port until_served
     mkdir "$DISK"/{copies,tree}
     tar --extract --file /run/images/python.tar --directory "$DISK/tree" ./usr/lib
     configure_ssh
@@ -84,8 +138,12 @@ part_sweep() {
     CLIENT_FLAGS='--host ssh://server'
     sweep_files
     sweep_queries
-    sort -t '|' -k3 -g sweep.figures | sed -n 1,5p
+    CLIENT_FLAGS=
+    sweep_watch
     for engine in orc docker; do $engine ps -aq | xargs $engine rm -f >log; done
+    sweep_swarm
+    sweep_kubectl
+    sort -t '|' -k3 -g sweep.figures | sed -n 1,5p
     stop_docker
     # shellcheck disable=SC2154 # start_registry sets it.
     kill "$registry"
