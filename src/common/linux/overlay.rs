@@ -288,6 +288,7 @@ impl Layers {
     }
 
     fn finish(&self, overlay: &OwnedFd, name: fn(&Layer) -> PathBuf) -> Result<OwnedFd> {
+        fsconfig_set_string(overlay, "source", "overlay").context(|| "set the source")?;
         if let Some([upper, work]) = &self.upper_and_work {
             for (key, layer) in [("upperdir", upper), ("workdir", work)] {
                 fsconfig_set_string(overlay, key, name(layer))

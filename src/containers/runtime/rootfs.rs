@@ -5,6 +5,7 @@
 //! before the host's mounts are detached, kernel file systems precede the user's mounts over them, and masks
 //! come last so that nothing can cover them.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -91,6 +92,8 @@ pub(crate) enum Step {
     },
     /// Join the cgroups, once the shim has created them.
     EnterCgroups,
+    /// Clear `nodev` on the root. Until here, no device cgroup guards against the image's device nodes.
+    AllowDevices,
     /// Mount the container's own cgroups, or the host's.
     Cgroups {
         own: bool,
@@ -170,7 +173,7 @@ pub(crate) fn plan(spec: &ContainerSpec) -> Result<Vec<Step>> {
         readonly: !spec.privileged,
     });
     plan_devices(spec, &mut steps);
-    steps.push(Step::EnterCgroups);
+    steps.extend([Step::EnterCgroups, Step::AllowDevices]);
     steps.push(Step::Cgroups {
         own: spec.namespaces.cgroup != Namespace::Host,
         readonly: !spec.privileged && !spec.writable_cgroups,
@@ -308,25 +311,21 @@ fn plan_images_and_copies(mounts: &[Mount], steps: &mut Vec<Step>) {
 
 fn plan_devices(spec: &ContainerSpec, steps: &mut Vec<Step>) {
     steps.push(Step::Dev);
-    for (path, major, minor) in DEFAULT_DEVICES {
-        steps.push(Step::Mknod(Device {
-            path: path.into(),
-            kind: DeviceKind::Char,
-            major,
-            minor,
-            mode: 0o666,
-            uid: 0,
-            gid: 0,
-            access: "rwm".into(),
-        }));
-    }
-    let requested = spec.devices.iter().filter(|device| {
-        // Requesting a default device is not an error.
-        !DEFAULT_DEVICES
-            .iter()
-            .any(|(path, ..)| *path == device.path)
+    let defaults = DEFAULT_DEVICES.map(|(path, major, minor)| Device {
+        path: path.into(),
+        kind: DeviceKind::Char,
+        major,
+        minor,
+        mode: 0o666,
+        uid: 0,
+        gid: 0,
+        access: "rwm".into(),
     });
-    steps.extend(requested.cloned().map(Step::Mknod));
+    // Of several devices with one path, the last counts.
+    let mut paths = HashSet::new();
+    let mut devices = Vec::from_iter(defaults.iter().chain(&spec.devices).rev());
+    devices.retain(|device| paths.insert(&device.path));
+    steps.extend(devices.into_iter().rev().cloned().map(Step::Mknod));
     for (name, target) in DEV_SYMLINKS {
         steps.push(Step::Symlink { name, target });
     }
@@ -487,6 +486,7 @@ impl fmt::Display for Step {
             Self::Mqueue => f.write_str("mount mqueue on /dev/mqueue"),
             Self::Console { .. } => f.write_str("set up the terminal on /dev/console"),
             Self::EnterCgroups => f.write_str("join the cgroups"),
+            Self::AllowDevices => f.write_str("allow device nodes on /"),
             Self::Cgroups { own, readonly, .. } => {
                 let owner = if *own {
                     "the container's"
@@ -636,6 +636,7 @@ mount tmpfs on /dev/shm (64 bytes)
 mount mqueue on /dev/mqueue
 set up the terminal on /dev/console
 join the cgroups
+allow device nodes on /
 mount the container's cgroups on /sys/fs/cgroup (ro)
 mount #1 on /image
 mount tmpfs on /data (rw, noexec, size=1024, uid=7)

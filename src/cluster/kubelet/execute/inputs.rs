@@ -40,7 +40,6 @@ pub(crate) async fn gather_inputs(
         node: deps.node.clone(),
         address: deps.address,
         allocatable: allocatable(capacity, &info, &deps.settings.limits),
-        is_rootless: info.security.iter().any(|option| option == "rootless"),
         memory_bytes: capacity.memory_bytes,
         addresses: addresses(&ctx.state, desired, deps.address),
         service_links: ctx.shared.service_links(desired),

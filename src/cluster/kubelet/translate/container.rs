@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use orc_base::Result;
 use orc_host::container::isolation::{BANDWIDTH_KEYS, PROC_LIMITS_LABEL, SYSTEMD_LABEL};
-use orc_host::container::{ContainerSpec, EARLY_PROBES_LABEL, Mount, NamespaceMode, Resources};
+use orc_host::container::{ContainerSpec, EARLY_PROBES_LABEL, Mount, NamespaceMode};
 use orc_host::image::{Healthcheck, Image};
 use orc_host::volume::VolumeSpec;
 use orc_kube::pod_rules::RUNTIME_HANDLER;
@@ -88,11 +88,7 @@ pub(crate) fn container_spec(
         resources: if desired.is_task() {
             resources::task_resources(container, &mut warnings)?
         } else {
-            Resources {
-                // A rootless daemon refuses a limit that it cannot enforce.
-                pids: (!inputs.is_rootless).then_some(resources::MAX_PIDS),
-                ..resources::resources(container, &mut warnings)?
-            }
+            resources::resources(container, &mut warnings)?
         },
         seccomp_profile: inputs.seccomp_profile.clone(),
         oom_score_adj: Some(resources::oom_score(

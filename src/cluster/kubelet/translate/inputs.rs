@@ -62,8 +62,6 @@ pub(crate) struct PodInputs {
     /// The node's address.
     pub(crate) address: IpAddr,
     pub(crate) allocatable: Allocatable,
-    /// Whether the daemon runs without root.
-    pub(crate) is_rootless: bool,
     /// The node's memory capacity.
     pub(crate) memory_bytes: i64,
     /// The pod's IP addresses, primary first.

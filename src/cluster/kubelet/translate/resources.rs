@@ -16,8 +16,6 @@ use crate::desired::{DesiredPod, PodContainer, Role};
 const MIN_NANO_CPUS: u64 = 10_000_000;
 /// The engine's smallest memory limit.
 const MIN_MEMORY_BYTES: u64 = 6 << 20;
-/// A pod has no field for its number of threads, so this is well above the engine's default.
-pub(super) const MAX_PIDS: i64 = 16_384;
 
 /// The settings of a Kubernetes container. As with the kubelet's default, it may not exceed its limit by swapping.
 pub(crate) fn resources(container: &PodContainer, warnings: &mut Vec<String>) -> Result<Resources> {

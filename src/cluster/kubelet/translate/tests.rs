@@ -33,7 +33,6 @@ fn inputs() -> PodInputs {
             memory_bytes: 900 << 20,
             disk_bytes: 5 << 30,
         },
-        is_rootless: false,
         memory_bytes: 1000 << 20,
         addresses: vec!["10.0.0.2".into(), "fd00::2".into()],
         service_links: [("DB_PORT".into(), "link".into())].into(),
@@ -280,10 +279,7 @@ fn only_tasks_keep_dockers_limits() {
             resources.pids,
         )
     };
-    assert_eq!(
-        limits(&desired),
-        (Some(6 << 20), Some(6 << 20), Some(16_384))
-    );
+    assert_eq!(limits(&desired), (Some(6 << 20), Some(6 << 20), None));
     desired.pod.metadata.labels = Some([(orc_swarm::keys::SERVICE.into(), "web".into())].into());
     assert_eq!(limits(&desired), (Some(4 << 20), None, None));
 }

@@ -22,8 +22,9 @@ impl SystemMounts {
     }
 }
 
-/// The union of the paths that Docker and Podman mask. A `*` matches the rest of a name.
-pub const MASKED_PATHS: [&str; 15] = [
+/// The paths that Docker and Podman mask, except Podman's `/sys/dev/block`, which `lsblk` needs.
+/// A `*` matches the rest of a name.
+pub const MASKED_PATHS: [&str; 14] = [
     "/proc/acpi",
     "/proc/asound",
     "/proc/interrupts",
@@ -34,7 +35,6 @@ pub const MASKED_PATHS: [&str; 15] = [
     "/proc/scsi",
     "/proc/timer_list",
     "/proc/timer_stats",
-    "/sys/dev/block",
     "/sys/devices/system/cpu/cpu*/thermal_throttle",
     "/sys/devices/virtual/powercap",
     "/sys/firmware",

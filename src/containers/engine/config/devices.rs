@@ -4,17 +4,38 @@
 
 use std::fs::Metadata;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Result};
 use orc_host::container;
 use orc_host::container::block_io::BlockIo;
+use orc_host::container::isolation::UserNamespace;
 use orc_runtime::spec::{BlockDevices, Device, DeviceKind, DeviceRule};
 
 /// The recursion limit for a directory of devices.
 const MAX_DEPTH: usize = 8;
 /// The maximum number of devices after expanding a directory.
 const MAX_DEVICES: usize = 1024;
+/// What every container has of its own, and the directories of LXC and udev.
+const PRIVATE_PATHS: [&str; 9] = [
+    "/dev/console",
+    "/dev/fd",
+    "/dev/mqueue",
+    "/dev/ptmx",
+    "/dev/pts",
+    "/dev/shm",
+    "/dev/.lxc",
+    "/dev/.lxd-mounts",
+    "/dev/.udev",
+];
+
+/// The device nodes of a container. A later one replaces an earlier one with its path.
+pub(crate) fn of_container(spec: &container::ContainerSpec) -> Result<Vec<Device>> {
+    // A user namespace has no IDs for the owners of the host's nodes.
+    let has_all = spec.privileged && spec.userns == UserNamespace::Host;
+    let host = if has_all { of_host() } else { Vec::new() };
+    Ok([host, resolve(&spec.devices)?].concat())
+}
 
 /// Resolves the devices of a spec to device nodes, expanding directories.
 pub(crate) fn resolve(requested: &[container::Device]) -> Result<Vec<Device>> {
@@ -27,6 +48,31 @@ pub(crate) fn resolve(requested: &[container::Device]) -> Result<Vec<Device>> {
         }
     }
     Ok(devices)
+}
+
+/// The host's device nodes, for a privileged container. As in Docker, those that are added later do not appear.
+fn of_host() -> Vec<Device> {
+    let mut devices = Vec::new();
+    let mut directories = vec![(PathBuf::from("/dev"), MAX_DEPTH)];
+    while let Some((directory, depth)) = directories.pop() {
+        // Nodes come and go, and a rootless daemon may not list every directory.
+        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+            let path = entry.path();
+            let name = path.to_str().filter(|name| !PRIVATE_PATHS.contains(name));
+            let (Some(name), Ok(metadata)) = (name, entry.metadata()) else {
+                continue;
+            };
+            let mapping = container::Device {
+                target: name.to_owned(),
+                ..container::Device::default()
+            };
+            devices.extend(device(&mapping, &metadata));
+            if metadata.is_dir() && depth > 0 {
+                directories.push((path, depth - 1));
+            }
+        }
+    }
+    devices
 }
 
 /// Resolves a single device node. A directory is an error.

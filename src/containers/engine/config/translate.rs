@@ -20,7 +20,8 @@ use crate::config::devices;
 use crate::config::effective::merge_env;
 use crate::state::records::ContainerRecord;
 
-const DEFAULT_PIDS_LIMIT: i64 = 2048;
+/// Half of the kernel's default `pid_max`, so that a fork bomb cannot stop the host.
+const DEFAULT_PIDS_LIMIT: i64 = 16_384;
 /// The default limit on open files. As in Docker 28, the soft limit equals the hard one.
 const DEFAULT_NOFILE: i64 = 524_288;
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -344,7 +345,7 @@ mod tests {
         assert_eq!(runtime_spec.process.capabilities, Set::DEFAULT);
         assert_eq!(runtime_spec.process.seccomp, Seccomp::Default);
         assert!(!runtime_spec.masked_paths.is_empty() && !runtime_spec.readonly_paths.is_empty());
-        assert_eq!(runtime_spec.resources.pids, Some(2048));
+        assert_eq!(runtime_spec.resources.pids, Some(16_384));
         assert_eq!(runtime_spec.shm_bytes, 64 << 20);
         assert_eq!(
             runtime_spec.sysctls["net.ipv4.ip_unprivileged_port_start"],

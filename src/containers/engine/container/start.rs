@@ -257,7 +257,7 @@ async fn runtime_spec(
         namespaces,
         hostname: hostname(record),
         mounts: mounts::merge(generated_mounts(core, record)?, prepared.mounts),
-        devices: devices::resolve(&record.spec.devices)?,
+        devices: devices::of_container(&record.spec)?,
         block_devices: devices::block_devices(&record.spec.resources.block_io)?,
         host_limits: core.host_limits.clone(),
     };

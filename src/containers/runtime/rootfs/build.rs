@@ -162,9 +162,11 @@ impl Builder {
             }
             Step::Devpts => self.mount_devpts(context.owner),
             Step::Shm { bytes } => {
-                let options = context
-                    .owner
-                    .options([("mode", "1777".to_owned()), ("size", bytes.to_string())]);
+                let options = context.owner.options([
+                    ("source", "shm".to_owned()),
+                    ("mode", "1777".to_owned()),
+                    ("size", bytes.to_string()),
+                ]);
                 let shm = create_filesystem("tmpfs", &options, NOSUID | NODEV | NOEXEC)?;
                 attach(&shm, &self.dev_directory("shm")?)
             }
@@ -181,6 +183,10 @@ impl Builder {
                 context.cgroup.enter(context.single_threaded)?;
                 context.limits.map_or(Ok(()), |_| context.cgroup.pin_self())
             }
+            Step::AllowDevices => Ok(crate::sys::linux::clear_mount_attributes(
+                self.root()?.as_fd(),
+                NODEV.bits().into(),
+            )?),
             Step::Cgroups {
                 own,
                 readonly,

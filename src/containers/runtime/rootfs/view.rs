@@ -26,6 +26,7 @@ use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
 
 use crate::cgroup::unescape;
 use crate::rootfs;
+use crate::rootfs::mount::{NODEV, set_attributes};
 use crate::shim::handle::ShimHandle;
 use crate::spec::{Mount, Rootfs};
 use crate::sys::linux;
@@ -88,6 +89,8 @@ fn open_running(pidfd: BorrowedFd<'_>, targets: &[String]) -> Result<View> {
     let root = rustix::fs::openat(CWD, "/", flags, Mode::empty())?;
     let root = Root::from_fd(root);
     unmount_all_except(&proc, &root, targets)?;
+    // The container can create device nodes, and its device cgroup does not confine the daemon.
+    set_attributes(root.as_fd(), NODEV, true).context(|| "make the mounts nodev")?;
     Ok(View {
         root,
         _mounts: proc.open_namespace()?,

@@ -310,6 +310,17 @@ pub(crate) fn mount_setattr(
     set_mount_attr(mount, args, attributes.recursive)
 }
 
+/// Clears `MOUNT_ATTR_*` on one mount.
+pub(crate) fn clear_mount_attributes(mount: BorrowedFd<'_>, attributes: u64) -> Result<(), Errno> {
+    let args = libc::mount_attr {
+        attr_set: 0,
+        attr_clr: attributes,
+        propagation: 0,
+        userns_fd: 0,
+    };
+    set_mount_attr(mount, args, false)
+}
+
 /// Turns a detached mount into an ID-mapped mount with the mappings of a user namespace.
 pub(crate) fn idmap_mount(
     mount: BorrowedFd<'_>,

@@ -224,7 +224,7 @@ async fn devices_are_the_default_set(fixture: Fixture) {
         .await;
     assert_eq!(
         text,
-        "core fd full mqueue null ptmx pts random shm stderr stdin stdout tty urandom zero \nfull is full\n/proc/self/fd\npts/ptmx\n/proc/self/fd/0\n"
+        "core fd full mqueue null ptmx pts random shm stderr stdin stdout tty urandom zero \nfull is full\nopened /tmp/null\n/proc/self/fd\npts/ptmx\n/proc/self/fd/0\n"
     );
 }
 
