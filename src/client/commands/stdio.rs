@@ -6,6 +6,7 @@
 
 use std::future::Future;
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -199,6 +200,8 @@ async fn propagate_size<F: Future<Output = Result<()>>>(resize: impl Fn(Terminal
     }
 }
 
+/// Process 1 ignores the signals that it has no handler for. As in Docker, the client exits after this many.
+const MAX_INTERRUPTS: u32 = 3;
 /// The signals that are forwarded to a process without a TTY.
 static PROXIED_SIGNALS: [(SignalKind, &str); 6] = [
     (SignalKind::interrupt(), "SIGINT"),
@@ -259,11 +262,20 @@ pub(crate) fn termination_signal() -> impl Future<Output = i32> {
 fn proxy_signals<'a>(host: &'a dyn Host, name: &'a str) -> impl Future<Output = ()> + 'a {
     let listeners = PROXIED_SIGNALS.map(|(kind, signal_name)| (signal(kind), signal_name));
     async move {
+        let interrupts = &AtomicU32::new(0);
         let waiters = listeners.map(|(listener, signal_name)| async move {
             if let Ok(mut listener) = listener {
                 while listener.recv().await.is_some() {
                     // This fails if the container has just exited, which is not worth reporting.
                     let _ = host.kill_container(name, Some(signal_name)).await;
+                    if matches!(signal_name, "SIGINT" | "SIGTERM")
+                        && interrupts.fetch_add(1, Ordering::Relaxed) + 1 == MAX_INTERRUPTS
+                    {
+                        out::note(&format!(
+                            "\ngot {MAX_INTERRUPTS} SIGTERM/SIGINTs, forcefully exiting: the container keeps running"
+                        ));
+                        out::exit(1);
+                    }
                 }
             }
         });

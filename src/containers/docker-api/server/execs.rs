@@ -1,7 +1,8 @@
 //! Handlers for `docker exec`.
 
 use hyper::StatusCode;
-use orc_base::Result;
+use orc_base::{Error, Kind, Result};
+use orc_host::stream::{Attached, Chunk, Output};
 use orc_notation::flags::detach::DetachKeys;
 
 use crate::convert::exec;
@@ -28,7 +29,10 @@ pub(crate) async fn start(mut call: Call) -> Result<Reply> {
         // If this fails, the start fails too, with the better error.
         let _ = call.host.resize_exec(&call.name, size).await;
     }
-    let attached = call.host.start_exec(&call.name, body.detach).await?;
+    let attached = match call.host.start_exec(&call.name, body.detach).await {
+        Err(error) if !body.detach && !call.is_extended() => report_restart(&call, error).await?,
+        started => started?,
+    };
     if body.detach {
         return Ok(reply::empty(StatusCode::OK));
     }
@@ -52,6 +56,25 @@ pub(crate) async fn start(mut call: Call) -> Result<Reply> {
         output::exec_stdio(attached, outputs, !body.tty).for_docker_client(keys)
     };
     Ok(hijack::reply(call.upgrade, call.body, stdio))
+}
+
+/// Docker takes over the connection before it finds that an exec has been started already, so that error is
+/// output. Tilt starts each exec twice, and relies on it.
+async fn report_restart(call: &Call, error: Error) -> Result<Attached> {
+    let exec = call.host.inspect_exec(&call.name).await;
+    let was_started = exec.is_ok_and(|exec| exec.running || exec.exit_code.is_some());
+    if error.kind() != Kind::Conflict || !was_started {
+        return Err(error);
+    }
+    let chunk = Chunk {
+        output: Output::Stdout,
+        bytes: format!("{error}\r\n").into(),
+    };
+    Ok(Attached {
+        input: None,
+        output: Box::pin(futures_util::stream::iter([Ok(chunk)])),
+        terminal: false,
+    })
 }
 
 /// `GET /exec/{}/json`
