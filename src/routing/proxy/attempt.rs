@@ -40,7 +40,8 @@ pub(crate) struct OutboundRequest {
 
 #[derive(Clone, Copy)]
 pub(crate) enum ResponseTimeout {
-    Until(Instant),
+    /// A deadline, and the time that each part of the request's body leaves at least.
+    Until(Instant, Duration),
     /// [`RESPONSE_TIMEOUT`].
     Default,
     None,
@@ -140,20 +141,19 @@ impl OutboundRequest {
     }
 
     async fn wait_for_timeout(&self, timeout: ResponseTimeout) -> Failure {
-        let (mut deadline, status) = match timeout {
-            ResponseTimeout::Until(deadline) => (deadline, StatusCode::GATEWAY_TIMEOUT),
+        let (mut deadline, time, status) = match timeout {
+            ResponseTimeout::Until(deadline, time) => (deadline, time, StatusCode::GATEWAY_TIMEOUT),
             ResponseTimeout::Default => (
                 Instant::now() + RESPONSE_TIMEOUT,
+                RESPONSE_TIMEOUT,
                 StatusCode::REQUEST_TIMEOUT,
             ),
             ResponseTimeout::None => return std::future::pending().await,
         };
         loop {
             sleep_until(deadline).await;
-            match (timeout, self.body.last_read()) {
-                (ResponseTimeout::Default, Some(at)) if at + RESPONSE_TIMEOUT > deadline => {
-                    deadline = at + RESPONSE_TIMEOUT;
-                }
+            match self.body.last_read().and_then(|at| at.checked_add(time)) {
+                Some(later) if later > deadline => deadline = later,
                 // A slow upload must not count against the endpoint. A gRPC stream is open by design.
                 _ if self.body.is_waiting_for_client() && !self.is_grpc => {
                     return Failure::Client(status);

@@ -212,10 +212,13 @@ impl<'a> Forwarder<'a> {
         }
     }
 
-    /// As in the Gateway API, a timeout of zero disables it.
+    /// As the Gateway API permits, the timeout counts from the request's last byte. Zero disables it.
     fn deadline(&self) -> Option<Instant> {
         checked_deadline(
-            self.start,
+            self.request
+                .body
+                .last_read()
+                .map_or(self.start, |at| at.max(self.start)),
             self.policy.timeout.filter(|time| !time.is_zero())?,
         )
     }
@@ -227,13 +230,14 @@ impl<'a> Forwarder<'a> {
     ) -> Result<Response<Incoming>, Failure> {
         let (request, policy) = (self.request, self.policy);
         let attempt_timeout = policy.attempt_timeout.filter(|time| !time.is_zero());
-        let deadline = attempt_timeout
-            .and_then(|time| checked_deadline(now, time))
+        let earliest = attempt_timeout
+            .and_then(|time| Some((checked_deadline(now, time)?, time)))
             .into_iter()
-            .chain(self.deadline())
+            .chain(self.deadline().zip(policy.timeout))
             .min();
-        let limit = match deadline {
-            Some(deadline) => ResponseTimeout::Until(deadline),
+        let deadline = earliest.map(|(deadline, _)| deadline);
+        let limit = match earliest {
+            Some((deadline, time)) => ResponseTimeout::Until(deadline, time),
             None if request.is_grpc || policy.timeout.is_some() => ResponseTimeout::None,
             None => ResponseTimeout::Default,
         };

@@ -299,7 +299,8 @@ pub struct Mirror {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Policy {
-    /// Maximum time until the response headers, across all attempts. On expiry the response is 504.
+    /// Maximum time from the request's last byte to the response headers, across all attempts. On expiry the
+    /// response is 504.
     pub timeout: Option<Duration>,
     /// Like `timeout`, but per attempt.
     pub attempt_timeout: Option<Duration>,

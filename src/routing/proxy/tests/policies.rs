@@ -201,6 +201,30 @@ async fn a_retry_continues_an_unfinished_upload() {
 }
 
 #[tokio::test]
+async fn an_upload_outlasts_the_timeout() {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    let (server, mut calls) = manual_server();
+    let mut table = table(&[server.address]);
+    table.routes[0].policy.timeout = Some(TIMEOUT);
+    let proxy = Proxy::start(&table).await;
+    let (upload, body) = stream();
+    upload.send(Frame::data("a".into())).unwrap();
+    let reply = proxy
+        .send_in_background(request("PUT", "/", &[], body))
+        .await;
+    let (received, respond) = with_timeout(calls.recv()).await.unwrap();
+    for _ in 0..25 {
+        tokio::time::sleep(TIMEOUT / 20).await;
+        upload.send(Frame::data("a".into())).unwrap();
+    }
+    drop(upload);
+    respond
+        .send(with_timeout(echo_response("a", 200, received)).await)
+        .unwrap();
+    assert_eq!(reply.await.unwrap().body, "a".repeat(26));
+}
+
+#[tokio::test]
 async fn times_out() {
     let (silent, _calls) = manual_server();
     let mut table = table(&[silent.address]);
