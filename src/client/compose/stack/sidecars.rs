@@ -14,11 +14,10 @@ use crate::stack::position::unsupported;
 /// Returns the service in whose tasks `service` runs: itself, unless it shares the network of another.
 pub fn main<'p>(project: &'p Project, service: &'p Service) -> &'p Service {
     let mut main = service;
-    // The loader has already rejected cycles.
+    // Containers may name each other in a cycle.
     for _ in 0..project.services.len() {
         let mode = main.network_mode.as_deref().unwrap_or_default();
-        let other = mode.strip_prefix("service:");
-        match other.and_then(|name| project.services.get(name)) {
+        match owner(project, mode) {
             Some(other) => main = other,
             None => break,
         }
@@ -26,11 +25,23 @@ pub fn main<'p>(project: &'p Project, service: &'p Service) -> &'p Service {
     main
 }
 
+/// The service that a mode names, as `service:NAME` or by its `container_name`.
+fn owner<'p>(project: &'p Project, mode: &str) -> Option<&'p Service> {
+    match mode.split_once(':')? {
+        ("service", name) => project.services.get(name),
+        ("container", name) => {
+            let mut services = project.services.values();
+            services.find(|service| service.container_name.as_deref() == Some(name))
+        }
+        _ => None,
+    }
+}
+
 /// Whether a mode such as `service:app` names a service that runs in the same tasks.
 pub(super) fn is_in_same_task(project: &Project, service: &Service, mode: &str) -> bool {
-    let other = mode.strip_prefix("service:");
-    let other = other.and_then(|name| project.services.get(name));
-    other.is_some_and(|other| main(project, other).name == main(project, service).name)
+    let own = main(project, service);
+    let is_cycle = owner(project, own.network_mode.as_deref().unwrap_or_default()).is_some();
+    !is_cycle && owner(project, mode).is_some_and(|other| main(project, other).name == own.name)
 }
 
 /// A cluster does not serve the routes of a sidecar. Rejects those with access control, and warns about the
