@@ -4,17 +4,24 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use md5::{Digest as _, Md5};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::client::{HttpClient, HttpConnector, HttpError};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
+};
 use object_store::path::Path;
 use object_store::{
-    BackoffConfig, ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload,
-    RetryConfig,
+    BackoffConfig, ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutOptions,
+    PutPayload, RetryConfig,
 };
 use orc_base::{Error, Kind, Result};
 use orc_host::backup::Repository;
+use parking_lot::RwLock;
+use reqwest::header::HeaderValue;
 use tokio::runtime::Handle;
 
 use crate::progress::Reporter;
@@ -33,23 +40,65 @@ const MAX_BACKOFF: Duration = Duration::from_millis(if cfg!(test) { 100 } else {
 const CANCELLED_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Bucket {
-    client: AmazonS3,
-    /// For the first request, so that a wrong address is reported soon.
-    probe: AmazonS3,
+    builder: AmazonS3Builder,
+    /// Replaced if the server names another region.
+    client: RwLock<AmazonS3>,
     is_reachable: AtomicBool,
     reporter: Reporter,
     prefix: String,
     runtime: Handle,
 }
 
+/// The `Content-MD5` of a request. A bucket with Object Lock needs a checksum, and every server knows this one.
+#[derive(Clone)]
+struct ContentMd5(HeaderValue);
+
+impl ContentMd5 {
+    fn of(parts: &[Bytes]) -> Result<Self> {
+        let digest = parts.iter().fold(Md5::new(), Md5::chain_update).finalize();
+        let value = HeaderValue::try_from(BASE64_STANDARD.encode(digest));
+        value
+            .map(Self)
+            .map_err(|error| Error::internal(error.to_string()))
+    }
+}
+
 /// Gives `object_store` a client with orc's TLS configuration.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Connector(reqwest::Client);
 
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.0.clone()))
+        Ok(HttpClient::new(self.clone()))
     }
+}
+
+#[async_trait]
+impl HttpService for Connector {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if let Some(ContentMd5(value)) = request.extensions_mut().remove() {
+            request.headers_mut().insert("content-md5", value);
+        }
+        self.0.call(request).await
+    }
+}
+
+/// The region in an endpoint of AWS, such as `s3.dualstack.eu-west-1.amazonaws.com` or `s3-eu-west-1.amazonaws.com`.
+fn named_region(endpoint: &str) -> Option<&str> {
+    let host = endpoint.strip_prefix("https://")?.trim_end_matches(".cn");
+    let host = host
+        .strip_suffix(".amazonaws.com")?
+        .trim_end_matches(".vpce");
+    let label = host.rsplit('.').next()?;
+    let region = label.trim_start_matches("s3-").trim_start_matches("fips-");
+    (region.matches('-').count() >= 2).then_some(region)
+}
+
+/// The text of an element in a server's XML error.
+fn element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
+    let (_, rest) = text.split_once(&format!("<{name}>"))?;
+    rest.split_once(&format!("</{name}>"))
+        .map(|(inner, _)| inner)
 }
 
 impl Bucket {
@@ -66,10 +115,6 @@ impl Bucket {
             .timeout(REQUEST_TIMEOUT)
             .build()
             .map_err(|error| Error::internal(error.to_string()))?;
-        // As in s3.eu-west-1.amazonaws.com.
-        let named_region = endpoint
-            .strip_prefix("https://s3.")
-            .and_then(|rest| rest.strip_suffix(".amazonaws.com"));
         let credentials = repository.credentials.as_ref();
         // Always static, so that the instance metadata service is never asked.
         let mut builder = AmazonS3Builder::new()
@@ -82,10 +127,12 @@ impl Bucket {
                 repository
                     .region
                     .as_deref()
-                    .or(named_region)
+                    .or(named_region(endpoint))
                     .unwrap_or("us-east-1"),
             )
             .with_allow_http(true)
+            // Google Cloud Storage and Alibaba OSS lack it.
+            .with_disable_bulk_delete(true)
             .with_retry(RetryConfig {
                 max_retries: usize::MAX,
                 retry_timeout: RETRY_TIMEOUT,
@@ -98,18 +145,36 @@ impl Bucket {
         if let Some(token) = credentials.and_then(|keys| keys.token.as_ref()) {
             builder = builder.with_token(token);
         }
-        let probe = builder.clone().with_retry(RetryConfig {
-            max_retries: CONFIG_RETRIES,
-            ..RetryConfig::default()
-        });
         Ok(Self {
-            probe: probe.build().map_err(|error| convert(&error))?,
+            client: RwLock::new(build(builder.clone())?),
+            builder,
             is_reachable: AtomicBool::new(false),
             reporter,
-            client: builder.build().map_err(|error| convert(&error))?,
             prefix: prefix.to_owned(),
             runtime: Handle::current(),
         })
+    }
+
+    fn client(&self) -> AmazonS3 {
+        self.client.read().clone()
+    }
+
+    /// Makes the first request with few retries, so that a wrong address is reported soon, and learns the region.
+    fn probe(&self, key: &Path) -> Result<()> {
+        let probe = build(self.builder.clone().with_retry(RetryConfig {
+            max_retries: CONFIG_RETRIES,
+            ..RetryConfig::default()
+        }))?;
+        let refusal = self.run(CONFIG_TIMEOUT, async {
+            match probe.get(key).await {
+                Err(error) if causes(&error).any(|cause| cause.is::<HttpError>()) => Err(error),
+                response => Ok(response.err().map(|error| innermost(&error))),
+            }
+        })?;
+        if let Some(region) = refusal.as_deref().and_then(|text| element(text, "Region")) {
+            *self.client.write() = build(self.builder.clone().with_region(region))?;
+        }
+        Ok(())
     }
 
     fn key(&self, path: &str) -> Result<Path> {
@@ -144,15 +209,20 @@ fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn std::error:
     })
 }
 
+fn build(builder: AmazonS3Builder) -> Result<AmazonS3> {
+    builder.build().map_err(|error| convert(&error))
+}
+
+fn innermost(error: &object_store::Error) -> String {
+    causes(error).last().unwrap_or(error).to_string()
+}
+
 /// Keeps the innermost cause, and of an XML error only its message.
 fn convert(error: &object_store::Error) -> Error {
     use object_store::Error as S3;
 
-    let text = causes(error).last().unwrap_or(error).to_string();
-    let message = text
-        .split_once("<Message>")
-        .and_then(|(_, rest)| rest.split_once("</Message>"));
-    let message = message.map_or(text.as_str(), |(message, _)| message);
+    let text = innermost(error);
+    let message = element(&text, "Message").unwrap_or(&text);
     let message = &message[..message.floor_char_boundary(400)];
     let kind = match error {
         _ if ["QuotaExceeded", "Insufficient Storage"]
@@ -176,7 +246,7 @@ fn convert(error: &object_store::Error) -> Error {
 impl Store for Bucket {
     fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
         let files = self
-            .client
+            .client()
             .list(Some(&self.key(directory)?))
             .map_ok(|file| {
                 (
@@ -196,25 +266,23 @@ impl Store for Bucket {
             },
         );
         if !self.is_reachable.load(Ordering::Relaxed) {
-            self.run(CONFIG_TIMEOUT, async {
-                match self.probe.head(&key).await {
-                    Err(error) if causes(&error).any(|cause| cause.is::<HttpError>()) => Err(error),
-                    _ => Ok(()),
-                }
-            })?;
+            self.probe(&key)?;
             self.is_reachable.store(true, Ordering::Relaxed);
         }
         self.run(2 * REQUEST_TIMEOUT, async {
-            self.client.get_opts(&key, options).await?.bytes().await
+            self.client().get_opts(&key, options).await?.bytes().await
         })
     }
 
     fn write(&self, path: &str, parts: Vec<Bytes>, is_exclusive: bool) -> Result<()> {
+        let checksum = ContentMd5::of(&parts)?;
         let (key, payload) = (self.key(path)?, PutPayload::from_iter(parts));
         let put = |mode: PutMode| {
+            let mut options = PutOptions::from(mode);
+            options.extensions.insert(checksum.clone());
             self.run(
                 2 * REQUEST_TIMEOUT,
-                self.client.put_opts(&key, payload.clone(), mode.into()),
+                self.client().put_opts(&key, payload.clone(), options),
             )
             .map(drop)
         };
@@ -232,7 +300,7 @@ impl Store for Bucket {
     }
 
     fn remove(&self, path: &str) -> Result<()> {
-        match self.run(REQUEST_TIMEOUT, self.client.delete(&self.key(path)?)) {
+        match self.run(REQUEST_TIMEOUT, self.client().delete(&self.key(path)?)) {
             Err(error) if error.kind() == Kind::NotFound => Ok(()),
             result => result,
         }
@@ -244,52 +312,4 @@ impl Store for Bucket {
 }
 
 #[cfg(test)]
-mod tests {
-    use orc_host::backup::Location;
-    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-    use tokio::net::TcpListener;
-
-    use super::*;
-
-    /// More than the 10 retries that `object_store` makes by default.
-    const REFUSALS: usize = 12;
-
-    async fn serve(listener: TcpListener) {
-        let refusal = ("503 Slow Down", "<Error><Code>SlowDown</Code></Error>");
-        for (status, body) in std::iter::repeat_n(refusal, REFUSALS).chain([("200 OK", "")]) {
-            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
-            while !lines.next_line().await.unwrap().unwrap().is_empty() {}
-            let response = format!(
-                "HTTP/1.1 {status}\r\nETag: \"1\"\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
-                body.len()
-            );
-            lines
-                .get_mut()
-                .write_all(response.as_bytes())
-                .await
-                .unwrap();
-        }
-    }
-
-    #[test]
-    fn a_write_outlasts_slow_down() {
-        let runtime = tokio::runtime::Runtime::new().unwrap();
-        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-        let endpoint = format!("http://{}", listener.local_addr().unwrap());
-        let server = runtime.spawn(serve(listener));
-        let repository = Repository {
-            location: Location::S3 {
-                endpoint: endpoint.clone(),
-                bucket: "b".into(),
-                prefix: "p".into(),
-            },
-            password: String::new(),
-            region: None,
-            credentials: None,
-        };
-        let _context = runtime.enter();
-        let bucket = Bucket::new(&endpoint, "b", "p", &repository, Reporter::default()).unwrap();
-        bucket.write("data/pack", Vec::new(), false).unwrap();
-        runtime.block_on(server).unwrap();
-    }
-}
+mod tests;
