@@ -28,7 +28,9 @@ impl Proxies {
             let mut values = spellings.iter().filter_map(|name| std::env::var(name).ok());
             values.find(|value| !value.is_empty())
         };
-        let proxy = |name| variable(name).or_else(|| variable("ALL_PROXY"));
+        // Docker does not read it, so a SOCKS proxy for other programs must not fail a pull.
+        let all = variable("ALL_PROXY").filter(|url| !url.to_lowercase().starts_with("socks"));
+        let proxy = |name| variable(name).or_else(|| all.clone());
         Self {
             http_proxy: proxy("HTTP_PROXY").unwrap_or_default(),
             https_proxy: proxy("HTTPS_PROXY").unwrap_or_default(),

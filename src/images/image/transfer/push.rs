@@ -56,9 +56,19 @@ pub async fn push(
     progress: &dyn ProgressSink,
 ) -> Result<Pushed> {
     let reference = push.reference;
-    send(http, content, push, progress)
-        .await
-        .context(|| format!("push {}", reference.familiar()))
+    let without_mounts = Push {
+        known: &[],
+        ..push.clone()
+    };
+    let has_mounts = !find_mount_sources(reference, push.known).is_empty();
+    match send(http, content, push, progress).await {
+        // Some token services refuse the whole request if the user has no access to a mount's source.
+        Err(error) if has_mounts && error.kind() == Kind::Denied => {
+            send(http, content, without_mounts, progress).await
+        }
+        result => result,
+    }
+    .context(|| format!("push {}", reference.familiar()))
 }
 
 async fn send(

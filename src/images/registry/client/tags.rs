@@ -12,7 +12,8 @@ use crate::client::errors::Operation;
 use crate::client::http::RequestSpec;
 use crate::client::session::{Endpoint, Session};
 
-const MAX_PAGE_BYTES: u64 = 1 << 20;
+/// Google's registries add an entry for each digest, and put all on one page.
+const MAX_PAGE_BYTES: u64 = 32 << 20;
 const PAGE_SIZE: &str = "1000";
 const MAX_PAGES: usize = 100;
 const MAX_TAGS: usize = 100_000;
@@ -76,13 +77,14 @@ fn parse_page(reference: &Reference, headers: &HeaderMap, bytes: &[u8]) -> Resul
     #[derive(Deserialize)]
     struct Body {
         #[serde(default)]
-        tags: Option<Vec<String>>,
+        /// Nexus has `null` among them.
+        tags: Option<Vec<Option<String>>>,
     }
 
     let body: Body = serde_json::from_slice(bytes)
         .map_err(|error| Error::invalid(error.to_string()))
         .context(|| "parse the registry's tag list")?;
-    let tags = body.tags.unwrap_or_default();
+    let tags = Vec::from_iter(body.tags.into_iter().flatten().flatten());
     for tag in &tags {
         reference
             .with_tag(tag)

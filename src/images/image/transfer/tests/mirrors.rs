@@ -315,6 +315,20 @@ async fn tag_listing_follows_pagination() {
 }
 
 #[tokio::test]
+async fn tag_lists_may_have_nulls_and_many_digests() {
+    let server = Server::start(|_, _| {
+        let digests = (0..5000).map(|number| format!(r#""sha256:{number:064}":"{:200}""#, ""));
+        let digests = Vec::from_iter(digests).join(",");
+        Reply::new(
+            200,
+            format!(r#"{{"manifest":{{{digests}}},"tags":["a",null,"b"]}}"#),
+        )
+    })
+    .await;
+    assert_eq!(list_tags(&server).await.unwrap(), ["a", "b"]);
+}
+
+#[tokio::test]
 async fn rejects_invalid_tag_lists() {
     type BadReply = fn() -> Reply;
     let bad: [(&str, BadReply, Kind, &str); 6] = [
@@ -322,7 +336,7 @@ async fn rejects_invalid_tag_lists() {
             "no end",
             || Reply::new(200, "{").then(AfterBody::Endless),
             Kind::Exhausted,
-            "exceeds 1048576 bytes",
+            "exceeds 33554432 bytes",
         ),
         (
             "a path",

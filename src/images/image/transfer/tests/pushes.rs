@@ -320,6 +320,30 @@ async fn requests_token_with_push_and_mount_scopes() {
 }
 
 #[tokio::test]
+async fn a_refused_mount_scope_does_not_fail_the_push() {
+    for status in [401, 403] {
+        let received = Mutex::default();
+        let server = Server::start(move |request, _| {
+            let realm = format!("http://{}/token", request.header("host").unwrap());
+            match request.header("authorization") {
+                _ if request.path.contains("other") => Reply::new(status, ""),
+                _ if request.path.starts_with("/token") => Reply::new(200, r#"{"token": "good"}"#),
+                _ if request.path == "/v2/" => Reply::new(200, ""),
+                Some("Bearer good") => accept_push(&received, request),
+                _ => Reply::challenge(format!("Bearer realm=\"{realm}\"")),
+            }
+        })
+        .await;
+        let (host, image) = host_with_image(&Fixture::new(1)).await;
+        let name = format!("{}/test/app:new", server.host());
+        let source = Reference::parse(&format!("{}/other/app", server.host())).unwrap();
+        host.push(&image, &name, &[source], None).await.unwrap();
+        let last = server.requests().pop().unwrap();
+        assert_eq!(last.path, "/v2/test/app/manifests/new");
+    }
+}
+
+#[tokio::test]
 async fn falls_back_to_chunks_on_413() {
     // Larger than one chunk, but quick to generate.
     let bytes: Vec<u8> = (0..17 << 10)
