@@ -365,6 +365,16 @@ fn projects_load_from_git() {
     assert!(run("#main", "config").ok().contains("VERSION: \"2\""));
     assert!(run("#v1", "config").ok().contains("VERSION: \"1\""));
 
+    // An annotated tag of a SHA-256 repository.
+    git(
+        &lab,
+        &work,
+        "clone -q . ../long && cd ../long && rm -rf .git && git init -q --object-format=sha256 && git add -A \
+         && git commit -qm one && git tag -am note v1 && git clone -q --bare . ../served/long.git",
+    );
+    let long = lab.sh(&user, "orc compose -f 'git://127.0.0.1/long.git#v1' config");
+    assert!(long.ok().contains("VERSION: \"2\""));
+
     let local_project = lab.project("own", "include: ['git://127.0.0.1/x.git#v1:sub']\nservices: {c: {extends: {file: 'git://127.0.0.1/x.git#main', service: a}}}\n");
     let config = lab.sh(&local_project, "orc compose config").ok();
     assert!(

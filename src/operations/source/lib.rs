@@ -8,6 +8,7 @@ mod job;
 mod record;
 mod schedule;
 mod service;
+mod signature;
 mod store;
 #[cfg(test)]
 mod tests;

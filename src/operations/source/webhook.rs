@@ -16,24 +16,19 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use orc_base::{id, server};
 use orc_docker_api::sources::WEBHOOK;
-use ring::hmac;
 use subtle::ConstantTimeEq as _;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::record::Record;
 use crate::service::Service;
+use crate::signature::Signature;
 
 const MAX_CONNECTIONS: usize = 64;
 /// GitHub's limit.
 const MAX_BODY_BYTES: usize = 25 << 20;
 /// Of a whole connection. The forges give up sooner.
 const TIMEOUT: Duration = Duration::from_secs(15);
-const SIGNATURE_HEADERS: [&str; 3] = [
-    "x-hub-signature-256",
-    "x-gitea-signature",
-    "x-forgejo-signature",
-];
 
 /// One for each address that a source names.
 #[derive(Default)]
@@ -106,29 +101,24 @@ async fn receive(service: &Service, address: SocketAddr, request: Request<Incomi
         .filter(|secret| !secret.is_empty())
         .unwrap_or_else(|| id::hex(&id::random_bytes::<32>()));
     let header = |name: &str| head.headers.get(name).map(|value| value.as_bytes());
-    let signature = SIGNATURE_HEADERS.into_iter().find_map(header);
+    let mut signature = Signature::read(&head.headers, &secret);
     let has_token =
         header("x-gitlab-token").is_some_and(|token| token.ct_eq(secret.as_bytes()).into());
     if signature.is_none() && !has_token {
         return StatusCode::UNAUTHORIZED;
     }
-    let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
     let mut body = Limited::new(body, MAX_BODY_BYTES);
     while let Some(frame) = body.frame().await {
         match frame {
-            Ok(frame) => mac.update(&frame.into_data().unwrap_or_default()),
+            Ok(frame) => {
+                if let Some(signature) = &mut signature {
+                    signature.update(&frame.into_data().unwrap_or_default());
+                }
+            }
             Err(_) => return StatusCode::PAYLOAD_TOO_LARGE,
         }
     }
-    let expected = id::hex(mac.sign().as_ref());
-    let is_right = |given: &[u8]| {
-        given
-            .strip_prefix(b"sha256=")
-            .unwrap_or(given)
-            .ct_eq(expected.as_bytes())
-            .into()
-    };
-    if !signature.is_none_or(is_right) {
+    if !signature.is_none_or(Signature::verify) {
         return StatusCode::UNAUTHORIZED;
     }
     service

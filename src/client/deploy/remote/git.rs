@@ -91,7 +91,15 @@ async fn resolve(repository: &Repository) -> Result<ResolvedRef> {
             object: requested.to_owned(),
         });
     }
-    let args = ["ls-remote", "--exit-code", "--", &repository.url, requested];
+    let peeled = format!("{requested}^{{}}");
+    let args = [
+        "ls-remote",
+        "--exit-code",
+        "--",
+        &repository.url,
+        requested,
+        &peeled,
+    ];
     let listed = git(Path::new("/"), &args, Some(repository)).await;
     let listed = listed.map_err(|error| match error.kind() {
         Kind::NotFound => Error::not_found(format!(
@@ -120,10 +128,14 @@ fn choose_ref(listed: &str, requested: &str) -> Result<ResolvedRef> {
         .iter()
         .find_map(|candidate| names().find(|(_, name)| name == candidate));
     match found {
-        Some((object, name)) => Ok(ResolvedRef {
-            name: name.to_owned(),
-            object: object.to_owned(),
-        }),
+        Some((object, name)) => {
+            // An annotated tag is an object of its own, and has a second line for its commit.
+            let peeled = names().find(|(_, other)| other.strip_suffix("^{}") == Some(name));
+            Ok(ResolvedRef {
+                name: name.to_owned(),
+                object: peeled.map_or(object, |(commit, _)| commit).to_owned(),
+            })
+        }
         None => Err(Error::not_found(format!(
             "the repository has no branch or tag `{requested}`"
         ))),
@@ -137,7 +149,11 @@ fn is_object_id(text: &str) -> bool {
 }
 
 async fn check_out(tree: &Path, repository: &Repository, resolved: &ResolvedRef) -> Result<()> {
-    git(tree, &["init", "--quiet", "--template="], None).await?;
+    let format = match resolved.object.len() {
+        64 => "--object-format=sha256",
+        _ => "--object-format=sha1",
+    };
+    git(tree, &["init", "--quiet", "--template=", format], None).await?;
     let fetch = async |depth: &str, name: &str| {
         let flags = ["--progress", depth, "--no-tags", "--no-recurse-submodules"];
         let args = [&["fetch"], &flags[..], &["--", &repository.url, name]].concat();
@@ -157,8 +173,8 @@ async fn check_out(tree: &Path, repository: &Repository, resolved: &ResolvedRef)
         }
         fetched => {
             fetched?;
-            let fetched = verify("FETCH_HEAD").await?;
-            if fetched.trim() != object {
+            let fetched = verify("FETCH_HEAD^{}").await?;
+            if resolved.name != object && fetched.trim() != object {
                 return Err(Error::unavailable(format!(
                     "`{}` moved from {object} to {} during the fetch: try again",
                     resolved.name,
@@ -351,6 +367,8 @@ mod tests {
         );
         let tagged = format!("{listed}{c}\trefs/tags/main\n");
         assert_eq!(choose_ref(&tagged, "main").unwrap().object, c);
+        let annotated = format!("{tagged}{a}\trefs/tags/main^{{}}\n");
+        assert_eq!(choose_ref(&annotated, "main").unwrap().object, a);
         assert_eq!(choose_ref(&listed, "heads/main").unwrap().object, b);
         assert_eq!(
             choose_ref(&format!("{a}\tHEAD\n"), "HEAD").unwrap().object,
