@@ -396,6 +396,10 @@ fn mark_rule(kind: u16, flags: u16, mark: u32) -> Message {
         RuleAttribute::FwMark(mark),
         RuleAttribute::Table(mark),
     ];
+    // systemd-networkd deletes every other rule that it has not made itself, whenever it restarts.
+    let protocol = RuleAttribute::Protocol(RouteProtocol::Kernel);
+    rule.attributes
+        .extend((kind == libc::RTM_NEWRULE).then_some(protocol));
     encode(kind, flags, &rule)
 }
 
