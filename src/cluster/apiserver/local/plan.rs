@@ -148,10 +148,7 @@ impl Planner<'_> {
         let kind = scope.kind;
         check_kind(kind, &object)?;
         ensure_namespace(kind, &scope.namespace, &mut object)?;
-        if !object.resource_version().is_empty() {
-            let message = "resourceVersion should not be set on objects to be created";
-            return Err(Status::bad_request(message));
-        }
+        let has_version = !object.resource_version().is_empty();
         let warnings = self.strategy.decode(&mut object, self.options.validation)?;
         self.initialize(&mut object);
         let typed = (kind, &*self.strategy.shape());
@@ -163,7 +160,13 @@ impl Planner<'_> {
             None,
             self.now,
         );
-        self.finish_create(kind, object, warnings).await
+        let plan = self.finish_create(kind, object, warnings).await?;
+        // In Kubernetes, it is the storage that refuses this, so admission and validation come first.
+        if has_version {
+            let message = "resourceVersion should not be set on objects to be created";
+            return Err(Status::bad_request(message));
+        }
+        Ok(plan)
     }
 
     /// Whether [`fields`] applies to this write.

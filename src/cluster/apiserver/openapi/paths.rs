@@ -92,9 +92,11 @@ fn operation(kind: &ObjectKind, action: &str, subresource: &str) -> Value {
         "operationId": format!("{action}{}{}{}", kind.group, kind.kind, subresource),
         "x-kubernetes-action": action,
         "x-kubernetes-group-version-kind": { "group": group, "version": version, "kind": name },
-        "parameters": parameters,
         "responses": { "200": { "description": "OK", "content": content } },
     });
+    if !parameters.is_empty() {
+        operation["parameters"] = parameters.into();
+    }
     if has_body {
         operation["requestBody"] =
             json!({ "content": { "*/*": { "schema": { "type": "object" } } } });
