@@ -53,6 +53,9 @@ fn run_flags_appear_in_inspect() {
     let cidfile =
         std::fs::read_to_string(lab.path().join("id")).expect("read the container ID file");
     assert_eq!(cidfile, id.trim());
+    for id in [&cidfile[..], &cidfile[..12]] {
+        assert_eq!(sh(&format!("orc why {id}")).ok(), sh("orc why a").ok());
+    }
     let inspect = sh(
         "orc inspect -f '{{.HostConfig.Annotations.k}} {{.HostConfig.MemorySwappiness}} \
          {{.HostConfig.OomKillDisable}} {{.HostConfig.BlkioWeight}} {{.HostConfig.PidMode}} \

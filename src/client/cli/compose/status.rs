@@ -249,7 +249,8 @@ pub(crate) struct Version {
 impl Version {
     pub(crate) fn run(&self, as_docker: bool) -> Outcome {
         let mut version = env!("CARGO_PKG_VERSION").to_owned();
-        if as_docker {
+        // Tools compare the short form with the versions of Docker Compose.
+        if as_docker || self.short {
             version =
                 orc_docker_api::version::equivalent(orc_docker_api::version::COMPOSE, &version);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use orc_base::Result;
+use orc_base::{Id, Result};
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_compose::record::Location;
 use orc_compose::state::{labels, names, task_containers};
@@ -65,7 +65,8 @@ pub async fn explain(
             host.inspect_container(name)
                 .await
                 .ok()
-                .filter(|container| container.name == name),
+                // A short prefix of an ID may be the name of a service, such as `db`.
+                .filter(|container| container.name == name || name.len() >= Id::SHORT),
         );
     }
     containers.sort_by(|a, b| a.name.cmp(&b.name));
