@@ -264,6 +264,17 @@ fn doctor_reports_problems() {
 }
 
 #[test]
+fn doctor_tries_an_overlay_in_the_data_root() {
+    let lab = Lab::new("doctor-overlay");
+    // ramfs has no whiteouts.
+    let script = "orc daemon stop; mkdir -p $ORC_DATA_ROOT && unshare --mount sh -c 'mount -t ramfs ramfs $ORC_DATA_ROOT \
+        && orc doctor; ls -A $ORC_DATA_ROOT; orc daemon stop'";
+    let report = lab.sh(lab.path(), script).stdout;
+    assert!(report.contains("FAIL    overlayfs: "), "{report}");
+    assert!(!report.contains("overlay-check-"), "{report}");
+}
+
+#[test]
 fn dry_run_prefixes_progress_on_stderr() {
     let lab = Lab::with_busybox("dryrun");
     let project = lab.project(

@@ -3,10 +3,11 @@
 
 use std::path::Path;
 
-use orc_base::{Error, Result, Time, units};
+use orc_base::{Context, Error, Id, Result, Time, units};
 use orc_host::system::doctor::{BlockedPort, Check, Status};
+use orc_linux::overlay::{UpperLayer, mount_layers};
 use orc_net::doctor::probe::{FeatureProbe, Requirement, probe};
-use rustix::mount::{FsOpenFlags, fsopen};
+use rustix::mount::{FsOpenFlags, MountAttrFlags, fsopen};
 
 use crate::core::{Core, blocking};
 
@@ -104,16 +105,37 @@ fn check_overlayfs(data_root: &Path) -> Result<String> {
             Error::from(errno)
         ))
     })?;
-    // The statfs(2) magic numbers of file systems that cannot hold an upper layer.
-    let unusable = match rustix::fs::statfs(data_root).map(|stat| stat.f_type) {
-        Ok(0x794c_7630) => "overlayfs",
-        Ok(0x6969) => "NFS",
-        _ => return Ok(String::new()),
+    let scratch = data_root.join(format!(".overlay-check-{}", Id::random().short()));
+    let [lower, upper, work] = ["lower", "upper", "work"].map(|name| scratch.join(name));
+    // Other checks report a data root that is missing, full or read-only.
+    let is_ready = [&scratch, &lower, &upper, &work]
+        .into_iter()
+        .try_for_each(std::fs::create_dir)
+        .and_then(|()| std::fs::write(lower.join("old"), ""))
+        .is_ok();
+    let result = if is_ready {
+        rename_in_overlay(&lower, &upper, &work)
+    } else {
+        Ok(())
     };
-    Err(Error::unsupported(format!(
-        "{} is on {unusable}, which cannot store container layers: set `--data-root` to a directory on a local disk",
-        data_root.display()
-    )))
+    let _ = std::fs::remove_dir_all(&scratch);
+    result.map(|()| String::new()).map_err(|error| {
+        Error::unsupported(format!(
+            "the file system of {} cannot store container layers ({error}): set `--data-root` to a directory on ext4, XFS or Btrfs",
+            data_root.display()
+        ))
+    })
+}
+
+/// Some file systems, such as OpenZFS before 2.2, allow the mount but lack `RENAME_WHITEOUT`.
+fn rename_in_overlay(lower: &Path, upper: &Path, work: &Path) -> Result<()> {
+    let writable = UpperLayer {
+        upper,
+        work,
+        volatile: true,
+    };
+    let root = mount_layers(&[lower], Some(writable), MountAttrFlags::empty())?;
+    rustix::fs::renameat(&root, "old", &root, "new").context(|| "rename a file in an overlay")
 }
 
 fn check_cgroups() -> Result<String> {

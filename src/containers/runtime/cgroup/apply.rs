@@ -115,7 +115,7 @@ impl Cgroup {
                 return Ok(None);
             }
             let error = Error::unsupported(format!(
-                "cannot apply limit `{write}`: cgroup controller `{}` is not available on this host; remove the limit, or enable the controller",
+                "cannot apply limit `{write}`: cgroup controller `{0}` is not available on this host; remove the limit, or boot with `cgroup_enable={0}`",
                 write.controller
             ));
             return match write.requirement {
