@@ -46,6 +46,7 @@ use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Result};
 use orc_docker_api::projects::Jobs;
 use orc_engine::Engine;
+use orc_host::system::proxy::Proxies;
 use orc_membership::{Member, lock};
 use orc_records::ProjectRecords;
 use rustix::process::Pid;
@@ -200,6 +201,7 @@ async fn serve(
     let mut terminate = signal(SignalKind::terminate()).context(|| "listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context(|| "listen for SIGINT")?;
     let (tag, shim_cgroup) = (options.net.table.clone(), options.shim_cgroup.clone());
+    let proxies = options.registries.proxies.clone().or(&Proxies::from_env());
     let engine = Engine::open(options).await?;
     let references = references::Sources::register(&engine);
     let audit = orc_membership::audit::sink(&manager.api);
@@ -251,7 +253,10 @@ async fn serve(
     let jobs: Arc<dyn Jobs> = releases.clone();
     tasks.spawn("resume releases", projects::resume(daemon.clone()));
     job_slot.set(&jobs);
-    let sources = Arc::new(orc_source::Service::new(daemon.clone()));
+    let sources = Arc::new(orc_source::Service::new(
+        daemon.clone(),
+        proxies.git_variables().into(),
+    ));
     let deployments = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(sources.clone().run()));
     let keys = sources.clone();
     let backups = orc_backup::Service::new(

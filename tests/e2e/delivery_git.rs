@@ -14,6 +14,11 @@ fn pushes_are_released_on_a_cluster() {
 }
 
 #[test]
+fn a_token_follows_redirects_on_its_host_and_uses_the_proxy() {
+    host("source_http");
+}
+
+#[test]
 fn a_commit_arrives_whole_and_works_on_a_host() {
     host("source_files");
 }

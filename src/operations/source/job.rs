@@ -1,10 +1,9 @@
 //! Runs a job in `orc source job`, which ends when its standard input closes. So it never outlives the daemon.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::fs::{self, Durability};
 use orc_base::task::blocking;
 use orc_base::{Context, Error, Result, os};
@@ -27,6 +26,7 @@ const MAX_REPORT_BYTES: u64 = 4 << 20;
 /// In the job's directory, while it runs.
 const SSH_KEY: &str = "ssh-key";
 const KNOWN_HOSTS: &str = "known-hosts";
+const CREDENTIAL_HELPER: &str = r#"!f() { [ "$1" != get ] || printf 'username=%s\npassword=%s\n' "$SOURCE_USER" "$SOURCE_PASSWORD"; }; f"#;
 /// A daemon that runs in a shell has that user's variables.
 const CLIENT_VARIABLES: [&str; 5] = [
     "COMPOSE_",
@@ -35,6 +35,14 @@ const CLIENT_VARIABLES: [&str; 5] = [
     "ORC_KUBECONFIG",
     "SUDO_USER",
 ];
+
+/// What all jobs of a daemon share.
+#[derive(Clone)]
+pub(crate) struct Runner {
+    pub(crate) socket: PathBuf,
+    /// The variables that give `git` the daemon's proxies.
+    pub(crate) proxies: Vec<(&'static str, String)>,
+}
 
 struct ProcessGroup(Option<u32>);
 
@@ -45,11 +53,11 @@ impl Drop for ProcessGroup {
 }
 
 /// Fails if the job ends without a report.
-pub(crate) async fn run(socket: &Path, job: &Job, output: impl FnMut(&str)) -> Result<Report> {
+pub(crate) async fn run(runner: &Runner, job: &Job, output: impl FnMut(&str)) -> Result<Report> {
     fs::create_dir_all(&job.directory, 0o700)?;
     clean(job).await?;
     let limit = job.source.settings.timeout() * 2 + EXTRA_TIME;
-    let report = tokio::time::timeout(limit, spawn(socket, job, output)).await;
+    let report = tokio::time::timeout(limit, spawn(runner, job, output)).await;
     clean(job).await?;
     report
         .map_err(|_| Error::timeout(format!("the job did not end within {}s", limit.as_secs())))?
@@ -63,9 +71,9 @@ pub(crate) async fn clean(job: &Job) -> Result<()> {
     blocking(move || fs::remove_dir_all(&checkout)).await
 }
 
-async fn spawn(socket: &Path, job: &Job, mut output: impl FnMut(&str)) -> Result<Report> {
+async fn spawn(runner: &Runner, job: &Job, mut output: impl FnMut(&str)) -> Result<Report> {
     let (reader, writer) = std::io::pipe()?;
-    let mut child = command(socket, job)?
+    let mut child = command(runner, job)?
         .stdin(Stdio::piped())
         .stdout(writer.try_clone()?)
         .stderr(writer)
@@ -113,19 +121,20 @@ pub(crate) fn sops_variable(source: &Source, secrets: &Secrets) -> Option<(&'sta
 }
 
 /// Without credentials of its own, a source uses the Git and SSH settings of the daemon's user.
-fn command(socket: &Path, job: &Job) -> Result<Command> {
+fn command(runner: &Runner, job: &Job) -> Result<Command> {
     let (mut command, secrets) = (Command::new("/proc/self/exe"), &job.secrets);
     let repository = job.source.settings.repository.parse::<Repository>()?;
     os::new_process_group(&mut command)
         .arg0("orc")
         .args([
             "--host",
-            &format!("unix://{}", socket.display()),
+            &format!("unix://{}", runner.socket.display()),
             "source",
             "job",
         ])
         .current_dir("/")
         .envs(sops_variable(&job.source, secrets))
+        .envs(runner.proxies.iter().cloned())
         .env("USER", USER);
     for (name, _) in os::env_vars() {
         if CLIENT_VARIABLES
@@ -159,24 +168,18 @@ fn command(socket: &Path, job: &Job) -> Result<Command> {
         ));
     }
     if let Some(token) = &secrets.token {
-        // Submodules and LFS objects have other paths.
-        let url = repository.origin();
-        let user = if token.contains(':') {
-            ""
-        } else {
-            "x-access-token:"
-        };
-        let login = BASE64_STANDARD.encode(format!("{user}{token}"));
+        // Git binds a helper to its host, also across redirects. Submodules and LFS objects have other paths.
+        let key = format!("credential.{}.helper", repository.origin());
+        let (user, password) = token.split_once(':').unwrap_or(("x-access-token", token));
         command.envs([
-            ("GIT_CONFIG_COUNT", "2".to_owned()),
-            ("GIT_CONFIG_KEY_0", format!("http.{url}.extraHeader")),
-            (
-                "GIT_CONFIG_VALUE_0",
-                format!("Authorization: Basic {login}"),
-            ),
-            // Git would send the header to the new host.
-            ("GIT_CONFIG_KEY_1", "http.followRedirects".to_owned()),
-            ("GIT_CONFIG_VALUE_1", "false".to_owned()),
+            ("GIT_CONFIG_COUNT", "2"),
+            // Otherwise the user's own helpers would answer first, or store the token.
+            ("GIT_CONFIG_KEY_0", &key),
+            ("GIT_CONFIG_VALUE_0", ""),
+            ("GIT_CONFIG_KEY_1", &key),
+            ("GIT_CONFIG_VALUE_1", CREDENTIAL_HELPER),
+            ("SOURCE_USER", user),
+            ("SOURCE_PASSWORD", password),
         ]);
     }
     Ok(command)

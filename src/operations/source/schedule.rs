@@ -138,7 +138,7 @@ impl Service {
     }
 
     async fn fetch(&self, record: &Record, run: Option<&Run>) -> Result<Report> {
-        let report = job::run(&self.daemon.socket, &self.job(record, Step::Fetch), |_| {}).await;
+        let report = job::run(&self.runner, &self.job(record, Step::Fetch), |_| {}).await;
         let report = report.unwrap_or_else(|error| Report::failed(error.to_string()));
         let polled = |record: &mut Record| {
             if let Some(run) = run.and_then(|run| record.attempt(run)) {
@@ -190,7 +190,7 @@ impl Service {
                 log.lock().append("Waiting for the runs of other sources\n");
             }
             let _slot = RUN_SLOTS.acquire().await;
-            job::run(&self.daemon.socket, &job, output).await
+            job::run(&self.runner, &job, output).await
         };
         let report = tokio::select! {
             report = release => report,

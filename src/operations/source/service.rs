@@ -22,6 +22,7 @@ const MAX_DEFINITION_BYTES: usize = 512 << 10;
 
 pub struct Service {
     pub(crate) daemon: Arc<Daemon>,
+    pub(crate) runner: job::Runner,
     pub(crate) store: Store,
     pub(crate) changed: Notify,
     pub(crate) listen_errors: Mutex<BTreeMap<SocketAddr, String>>,
@@ -49,8 +50,12 @@ fn latest(project: &Project) -> u64 {
 }
 
 impl Service {
-    pub fn new(daemon: Arc<Daemon>) -> Self {
+    pub fn new(daemon: Arc<Daemon>, proxies: Vec<(&'static str, String)>) -> Self {
         Self {
+            runner: job::Runner {
+                socket: daemon.socket.clone(),
+                proxies,
+            },
             store: Store::new(daemon.clone()),
             daemon,
             changed: Notify::new(),
@@ -111,7 +116,7 @@ impl Sources for Service {
             settings,
             secrets,
         } = definition;
-        let daemon = self.daemon.clone();
+        let runner = self.runner.clone();
         let job = Job {
             step: Step::Probe,
             source: Source {
@@ -120,13 +125,14 @@ impl Sources for Service {
                 ..Source::default()
             },
             secrets,
-            directory: daemon
+            directory: self
+                .daemon
                 .data_root
                 .join(format!("staging/source-{}", Id::random().short())),
         };
         // It cleans up even if the client leaves.
         let probed = tokio::spawn(async move {
-            let report = job::run(&daemon.socket, &job, |_| {}).await;
+            let report = job::run(&runner, &job, |_| {}).await;
             fs::remove_dir_all(&job.directory).and(report)
         });
         let report = probed

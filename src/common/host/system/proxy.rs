@@ -59,6 +59,20 @@ impl Proxies {
         client.or(self)
     }
 
+    /// The settings as the variables that `git` reads.
+    pub fn git_variables(&self) -> [(&'static str, String); 3] {
+        // curl takes `*` only as the whole list, and does not exempt loopback by itself.
+        let no_proxy = match self.no_proxy.as_str() {
+            "*" => "*".to_owned(),
+            list => format!("localhost,127.0.0.1,::1,{list}"),
+        };
+        [
+            ("http_proxy", self.http_proxy.clone()),
+            ("https_proxy", self.https_proxy.clone()),
+            ("no_proxy", no_proxy.trim_end_matches(',').to_owned()),
+        ]
+    }
+
     /// A copy without user names and passwords, for display.
     #[must_use]
     pub fn masked(&self) -> Self {

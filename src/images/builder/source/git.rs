@@ -194,11 +194,6 @@ impl Git {
     }
 
     async fn run(&self, args: &[&str]) -> Result<String> {
-        // curl takes `*` only as the whole list, and does not exempt loopback by itself.
-        let no_proxy = match self.proxies.no_proxy.as_str() {
-            "*" => "*".to_owned(),
-            list => format!("localhost,127.0.0.1,::1,{list}"),
-        };
         let mut command = Command::new(self.program);
         command
             .args(["-c", "core.hooksPath=/dev/null"])
@@ -213,9 +208,7 @@ impl Git {
             .env("GIT_TERMINAL_PROMPT", "0")
             .env("GIT_ALLOW_PROTOCOL", "https:http:ssh:git")
             .env("GIT_SSH_COMMAND", "ssh -o BatchMode=yes")
-            .env("http_proxy", &self.proxies.http_proxy)
-            .env("https_proxy", &self.proxies.https_proxy)
-            .env("no_proxy", no_proxy.trim_end_matches(','))
+            .envs(self.proxies.git_variables())
             .stdin(Stdio::null())
             .kill_on_drop(true);
         if let Some(socket) = &self.ssh_agent {
