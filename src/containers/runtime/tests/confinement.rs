@@ -183,7 +183,7 @@ async fn paths_are_masked_and_read_only(fixture: Fixture) {
             .to_owned()
     };
     for (target, kind, access) in [
-        ("/", " - overlay ", " rw,nodev"),
+        ("/", " - overlay overlay ", " rw,relatime "),
         ("/proc", " - proc ", " rw,nosuid,nodev,noexec"),
         ("/proc/sys", " - proc ", " ro,nosuid,nodev,noexec"),
         ("/sys", " - sysfs ", " ro,nosuid,nodev,noexec"),

@@ -1,3 +1,5 @@
+//! Tests against a server that answers as providers do.
+
 use orc_host::backup::{Location, S3Credentials};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
