@@ -23,8 +23,9 @@ impl Endpoint {
             Address::Unix(socket) => return Client::connect(&socket).await,
             Address::Ssh(address) => {
                 let client = Client::with_dialer(Ssh::new(&self.host, address));
-                client.preconnect().await?;
-                client
+                // The ping comes first, and gets the connection that the tunnel starts with.
+                tokio::try_join!(biased; client.ping(), client.preconnect())?;
+                return Ok(client);
             }
             Address::Tcp { host, port } => {
                 Client::with_dialer(Tcp::new(host, port, self.tls.as_ref())?)
