@@ -39,6 +39,16 @@ fn run_flags_take_effect() {
     before.assert_no_leaks(&lab);
 }
 
+/// The Dev Containers CLI takes a version below 2 for Compose 1.
+#[test]
+fn the_short_compose_version_is_that_of_docker_compose() {
+    let version = Lab::new("version").orc_line("compose version --short").ok();
+    assert!(
+        version.starts_with("5.") && version.contains("+orc."),
+        "{version}"
+    );
+}
+
 #[test]
 fn run_flags_appear_in_inspect() {
     let lab = Lab::with_busybox("keptflags");

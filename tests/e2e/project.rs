@@ -254,6 +254,7 @@ transcripts! {
     placement: cluster;
     published_files: cluster;
     first_cluster: host;
+    named_sidecar: host, cluster;
     handover: cluster;
     handover_interrupted: cluster;
     files: host, cluster;

@@ -134,7 +134,14 @@ fn command(runner: &Runner, job: &Job) -> Result<Command> {
         ])
         .current_dir("/")
         .envs(sops_variable(&job.source, secrets))
-        .envs(runner.proxies.iter().cloned())
+        // An empty value would turn off Git's own `ALL_PROXY`.
+        .envs(
+            runner
+                .proxies
+                .iter()
+                .filter(|(_, value)| !value.is_empty())
+                .cloned(),
+        )
         .env("USER", USER);
     for (name, _) in os::env_vars() {
         if CLIENT_VARIABLES

@@ -40,7 +40,10 @@ pub(crate) fn warnings(core: &Core, spec: &ContainerSpec) -> Result<Vec<String>>
         .cgroup(&format!("{}/limits", core.cgroup_parent))?;
     cgroup.check_delegated(resources, &devices)?;
     if uses_optional_limits(resources) {
-        warnings.extend(cgroup.unsupported_limits(&translate::resources(resources), &devices)?);
+        warnings.extend(cgroup.unsupported_limits(
+            &translate::resources(resources, &core.host_limits),
+            &devices,
+        )?);
     }
     Ok(warnings)
 }
@@ -138,7 +141,7 @@ pub(crate) fn update_members(core: &Core, sandbox: &Id, pod: &Resources) -> Resu
     for container in core.containers.all() {
         let record = container.record();
         if container.run().is_some() && record.sandbox.as_ref() == Some(sandbox) {
-            let (limits, devices) = resolve(&record.spec.resources, pod)?;
+            let (limits, devices) = resolve(core, &record.spec.resources, pod)?;
             let cgroup = core.runtime.cgroup(&core.cgroup_of(container.id()))?;
             cgroup.update(&limits, &devices)?;
         }
@@ -146,8 +149,8 @@ pub(crate) fn update_members(core: &Core, sandbox: &Id, pod: &Resources) -> Resu
     Ok(())
 }
 
-fn resolve(own: &Resources, pod: &Resources) -> Result<(Resources, BlockDevices)> {
-    let mut limits = translate::resources(own);
+fn resolve(core: &Core, own: &Resources, pod: &Resources) -> Result<(Resources, BlockDevices)> {
+    let mut limits = translate::resources(own, &core.host_limits);
     inherit(&mut limits, pod);
     Ok((limits, devices::block_devices(&own.block_io)?))
 }
@@ -161,7 +164,8 @@ async fn apply_to_cgroup(
 ) -> Result<Vec<String>> {
     let cgroup = core.runtime.cgroup(&core.cgroup_of(container.id()))?;
     let pod = of_pod(core, &container.record());
-    let ((old, old_devices), (new, new_devices)) = (resolve(old, &pod)?, resolve(new, &pod)?);
+    let ((old, old_devices), (new, new_devices)) =
+        (resolve(core, old, &pod)?, resolve(core, new, &pod)?);
     let is_pinned = container.record().effective.isolation.proc_limits;
     blocking(move || {
         let warnings = cgroup.update(&new, &new_devices).inspect_err(|_| {

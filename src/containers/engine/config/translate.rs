@@ -20,8 +20,7 @@ use crate::config::devices;
 use crate::config::effective::merge_env;
 use crate::state::records::ContainerRecord;
 
-/// Half of the kernel's default `pid_max`, so that a fork bomb cannot stop the host.
-const DEFAULT_PIDS_LIMIT: i64 = 16_384;
+const DEFAULT_PIDS_LIMIT: u32 = 16_384;
 /// The default limit on open files. As in Docker 28, the soft limit equals the hard one.
 const DEFAULT_NOFILE: i64 = 524_288;
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -52,6 +51,17 @@ pub(crate) struct StartInputs {
 pub(crate) struct HostLimits {
     /// The daemon's hard rlimits by name. Empty if it can exceed them (`CAP_SYS_RESOURCE`).
     pub hard_limits: BTreeMap<String, u64>,
+    /// How many processes and threads the kernel allows in all: about 7,000 per GiB of memory.
+    pub max_threads: Option<u64>,
+}
+
+impl HostLimits {
+    /// At most half of the host's, so that a fork bomb cannot stop it.
+    fn default_pids(&self) -> i64 {
+        let half = self.max_threads.and_then(|max| u32::try_from(max / 2).ok());
+        half.map_or(DEFAULT_PIDS_LIMIT, |half| half.min(DEFAULT_PIDS_LIMIT))
+            .into()
+    }
 }
 
 /// Builds the runtime's spec of a container.
@@ -67,7 +77,7 @@ pub(crate) fn container_spec(
         domainname: spec.domainname.clone(),
         mounts: inputs.mounts,
         namespaces: inputs.namespaces,
-        resources: resources(&spec.resources),
+        resources: resources(&spec.resources, &inputs.host_limits),
         block_devices: inputs.block_devices,
         devices: inputs.devices,
         device_rules: devices::parse_rules(&spec.device_rules)?,
@@ -231,7 +241,7 @@ pub(crate) fn host_limit_warnings(
 
 /// Applies the default PID and swap limits. As in Docker, 0 means the default, and a container with only a
 /// memory limit may use the same amount of swap.
-pub(crate) fn resources(requested: &Resources) -> Resources {
+pub(crate) fn resources(requested: &Resources, host_limits: &HostLimits) -> Resources {
     let memory = requested.memory_bytes.filter(|memory| *memory > 0);
     let twice = memory.and_then(|memory| i64::try_from(memory.checked_mul(2)?).ok());
     Resources {
@@ -243,7 +253,7 @@ pub(crate) fn resources(requested: &Resources) -> Resources {
             requested
                 .pids
                 .filter(|pids| *pids != 0)
-                .unwrap_or(DEFAULT_PIDS_LIMIT),
+                .unwrap_or(host_limits.default_pids()),
         ),
         ..requested.clone()
     }
@@ -366,6 +376,25 @@ mod tests {
     }
 
     #[test]
+    fn the_default_process_limit_leaves_half_of_a_small_host() {
+        for (max_threads, requested, expected) in [
+            (7_000, None, 3_500),
+            (4_194_304, None, 16_384),
+            (7_000, Some(6_000), 6_000),
+        ] {
+            let host = HostLimits {
+                max_threads: Some(max_threads),
+                ..HostLimits::default()
+            };
+            let requested = Resources {
+                pids: requested,
+                ..Resources::default()
+            };
+            assert_eq!(resources(&requested, &host).pids, Some(expected));
+        }
+    }
+
+    #[test]
     fn privileged_is_unconfined_but_honours_cap_drop() {
         let runtime_spec = translate(
             host::ContainerSpec {
@@ -386,6 +415,7 @@ mod tests {
     fn ulimits_are_capped_at_host_limits() {
         let host_limits = HostLimits {
             hard_limits: BTreeMap::from([("nofile".into(), 4096), ("core".into(), 0)]),
+            max_threads: None,
         };
         let requested = host::ContainerSpec {
             ulimits: vec![Ulimit {

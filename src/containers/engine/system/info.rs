@@ -100,13 +100,16 @@ pub(crate) fn node_name() -> String {
 
 /// The ceilings that this host imposes on process limits.
 pub(crate) fn host_limits() -> HostLimits {
-    if has_capability(&read("/proc/self/status"), CAP_SYS_RESOURCE)
-        && !orc_linux::userns::in_user_namespace()
-    {
-        return HostLimits::default();
+    let can_exceed = has_capability(&read("/proc/self/status"), CAP_SYS_RESOURCE)
+        && !orc_linux::userns::in_user_namespace();
+    HostLimits {
+        hard_limits: if can_exceed {
+            Default::default()
+        } else {
+            orc_runtime::process::process_limits::hard_limits()
+        },
+        max_threads: crate::system::pressure::max_threads(),
     }
-    let hard_limits = orc_runtime::process::process_limits::hard_limits();
-    HostLimits { hard_limits }
 }
 
 fn warnings(core: &Core) -> Vec<String> {

@@ -8,7 +8,6 @@ use orc_host::system::Pressure;
 pub(crate) fn measure(data_root: &Path) -> Pressure {
     let read =
         |name: &str| std::fs::read_to_string(Path::new("/proc").join(name)).unwrap_or_default();
-    let limits = ["sys/kernel/pid_max", "sys/kernel/threads-max"].map(read);
     let disk = rustix::fs::statvfs(data_root).ok();
     let disk = disk.as_ref().filter(|disk| disk.f_blocks > 0);
     let inodes = disk.is_some_and(|disk| disk.f_favail < disk.f_files / 20);
@@ -22,8 +21,22 @@ pub(crate) fn measure(data_root: &Path) -> Pressure {
         inodes,
         free_memory_bytes,
         free_disk_bytes,
-        pids: has_pid_pressure(&read("loadavg"), &limits) == Some(true),
+        pids: has_pid_pressure(&read("loadavg"), &thread_limits()) == Some(true),
     }
+}
+
+/// How many processes and threads the kernel allows in all.
+pub(crate) fn max_threads() -> Option<u64> {
+    lowest(&thread_limits())
+}
+
+fn thread_limits() -> [String; 2] {
+    ["/proc/sys/kernel/pid_max", "/proc/sys/kernel/threads-max"]
+        .map(|path| std::fs::read_to_string(path).unwrap_or_default())
+}
+
+fn lowest(limits: &[String]) -> Option<u64> {
+    limits.iter().filter_map(|text| first_number(text)).min()
 }
 
 fn first_number(text: &str) -> Option<u64> {
@@ -36,7 +49,7 @@ fn free_memory(meminfo: &str) -> Option<u64> {
 
 /// The number after the slash in proc_loadavg(5) counts all threads.
 fn has_pid_pressure(loadavg: &str, limits: &[String]) -> Option<bool> {
-    let limit = limits.iter().filter_map(|text| first_number(text)).min()?;
+    let limit = lowest(limits)?;
     Some(first_number(loadavg.split_once('/')?.1)? > limit - limit / 20)
 }
 
