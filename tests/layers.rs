@@ -638,6 +638,8 @@ fn modules(layer: &str) -> BTreeMap<String, PathBuf> {
     let root = layer_dir(layer);
     rust_files(&root)
         .into_iter()
+        // Cargo's build script is a crate of its own.
+        .filter(|file| *file != root.join("build.rs"))
         .map(|file| {
             let path = file
                 .strip_prefix(&root)

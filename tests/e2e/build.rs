@@ -281,7 +281,7 @@ fn run_step_mounts_do_not_leak_into_the_image() {
     for line in [
         "10.9.8.7\tdb",
         "nameserver 127.0.0.11",
-        " build\n",
+        " buildkitsandbox\n",
         " context\n",
         "CapEff:\t00000000a80425fb",
     ] {

@@ -522,6 +522,7 @@ fn system_mounts(service: &Service) -> SystemMounts {
     SystemMounts {
         masked_paths: unconfined.clone(),
         readonly_paths: unconfined,
+        no_shm: service.ipc.as_deref() == Some("none"),
         ..SystemMounts::default()
     }
 }

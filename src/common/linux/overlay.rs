@@ -292,6 +292,12 @@ impl Layers {
         if let Some([upper, work]) = &self.upper_and_work {
             for (key, layer) in [("upperdir", upper), ("workdir", work)] {
                 fsconfig_set_string(overlay, key, name(layer))
+                    .map_err(|errno| match errno {
+                        Errno::INVAL => Error::unsupported(
+                            "its file system cannot store container layers: put the data root on ext4, XFS or Btrfs, which inside a container means a volume",
+                        ),
+                        errno => errno.into(),
+                    })
                     .context(|| format!("use {} as {key}", layer.path.display()))?;
             }
         }

@@ -23,7 +23,6 @@ use crate::isolation::user;
 use crate::process::disposition;
 use crate::process::handshake::{Channel, ChildMessage};
 use crate::process::hooks::{PATH, runtime_command};
-use crate::process::init::exit_code;
 use crate::process::spawn::{Spawn, Spawned};
 use crate::process::stdio::{self, ChildStdio};
 use crate::process::terminal;
@@ -31,6 +30,7 @@ use crate::rootfs::build::build_sources;
 use crate::rootfs::{self, mount::attach, target};
 use crate::shim::state::StateDir;
 use crate::shim::wire;
+use crate::signal::exit_code;
 use crate::spec::{ContainerSpec, ExecSpec, Namespace, OciRuntime, Stdio};
 use crate::sys::linux::{self, SingleThreaded};
 
@@ -85,7 +85,8 @@ impl ExternalRuntime<'_> {
                 &spec.process.groups,
                 spec.process.image_groups,
             )?;
-            let config = bundle::config(spec, &identity, &directory, layout).map_err(invalid)?;
+            let config = bundle::config(spec, &identity, &directory, layout, self.runtime)
+                .map_err(invalid)?;
             write_json(&directory.join("config.json"), &config)?;
             Ok(identity.uid)
         };
@@ -122,7 +123,8 @@ impl ExternalRuntime<'_> {
                 &spec.process.groups,
                 spec.process.image_groups,
             )?;
-            let process = bundle::process(&spec.process, &identity, spec.stdio).map_err(invalid)?;
+            let process = bundle::process(&spec.process, &identity, spec.stdio, self.runtime)
+                .map_err(invalid)?;
             write_json(&directory.join("process.json"), &process)?;
             Ok(identity.uid)
         };

@@ -13,9 +13,11 @@ use orc_base::Result;
 use orc_linux::root::clean;
 
 use crate::spec::{
-    ContainerSpec, Device, DeviceKind, Mount, MountFlags, Namespace, Propagation, Rootfs, Submounts,
+    Account, ContainerSpec, Device, DeviceKind, Mount, MountFlags, Namespace, Propagation, Rootfs,
+    Submounts,
 };
 
+mod account;
 pub(crate) mod build;
 mod cgroups;
 mod host;
@@ -67,6 +69,7 @@ pub(crate) enum Step {
     MountProcLimits,
     /// Mount the root overlay.
     Overlay(Rootfs),
+    AddAccount(Account),
     Proc,
     Sysctl {
         path: PathBuf,
@@ -86,7 +89,7 @@ pub(crate) enum Step {
         bytes: u64,
     },
     Mqueue,
-    /// Create the terminal and mount it on `/dev/console`.
+    /// Create the terminal in the devpts that the container sees, and mount it on its own `/dev/console`.
     Console {
         size: Option<(u16, u16)>,
     },
@@ -162,6 +165,7 @@ pub(crate) fn plan(spec: &ContainerSpec) -> Result<Vec<Step>> {
     let shows_limits = spec.process.isolation.proc_limits.is_some();
     steps.extend(shows_limits.then_some(Step::OpenProcLimits));
     steps.push(Step::Overlay(spec.rootfs.clone()));
+    steps.extend(spec.account.clone().map(Step::AddAccount));
     steps.push(Step::Proc);
     for (key, value) in &spec.sysctls {
         steps.push(Step::Sysctl {
@@ -181,6 +185,11 @@ pub(crate) fn plan(spec: &ContainerSpec) -> Result<Vec<Step>> {
     });
     steps.extend(shows_limits.then_some(Step::MountProcLimits));
     plan_mounts(&spec.mounts, &mut steps);
+    if spec.stdio.terminal {
+        steps.push(Step::Console {
+            size: spec.stdio.size,
+        });
+    }
     steps.extend(spec.mount_flags.iter().cloned().map(Step::SetMountFlags));
     if spec.hooks.is_some() {
         steps.push(Step::Hooks);
@@ -330,17 +339,13 @@ fn plan_devices(spec: &ContainerSpec, steps: &mut Vec<Step>) {
         steps.push(Step::Symlink { name, target });
     }
     steps.push(Step::Devpts);
-    if spec.shm_bytes > 0 {
+    let is_replaced = spec.mounts.iter().any(|mount| mount.target() == "/dev/shm");
+    if spec.shm_bytes > 0 && !is_replaced {
         steps.push(Step::Shm {
             bytes: spec.shm_bytes,
         });
     }
     steps.push(Step::Mqueue);
-    if spec.stdio.terminal {
-        steps.push(Step::Console {
-            size: spec.stdio.size,
-        });
-    }
 }
 
 /// Mounts shallower targets first, so that none covers another. Targets of equal depth keep their order.
@@ -460,6 +465,7 @@ impl fmt::Display for Step {
                 write!(f, "mount {} layers on / (overlay", rootfs.lowers.len())?;
                 write!(f, ", upperdir {})", rootfs.upper.display())
             }
+            Self::AddAccount(account) => write!(f, "add the user {}", account.name),
             Self::OpenProcLimits => f.write_str("open the files that show the limits"),
             Self::MountProcLimits => f.write_str("show the limits in /proc"),
             Self::Proc => f.write_str("mount proc on /proc"),
@@ -634,7 +640,6 @@ symlink /dev/ptmx to pts/ptmx
 mount devpts on /dev/pts
 mount tmpfs on /dev/shm (64 bytes)
 mount mqueue on /dev/mqueue
-set up the terminal on /dev/console
 join the cgroups
 allow device nodes on /
 mount the container's cgroups on /sys/fs/cgroup (ro)
@@ -642,6 +647,7 @@ mount #1 on /image
 mount tmpfs on /data (rw, noexec, size=1024, uid=7)
 mount #0 on /data/inner/deep
 mount #2 on /run/secrets/s
+set up the terminal on /dev/console
 make /proc/sys read-only
 mask /proc/kcore
 make / read-only

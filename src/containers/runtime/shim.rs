@@ -20,6 +20,7 @@ use crate::process::child::Child;
 use crate::process::gate::Gate;
 use crate::process::handshake::ParentMessage;
 use crate::process::hooks::HookRunner;
+use crate::process::init;
 use crate::process::spawn::{Spawn, Spawned};
 use crate::process::stdio::{self, ChildStdio};
 use crate::rootfs::overlay::RootMountGuard;
@@ -28,7 +29,7 @@ use crate::shim::state::{RunRecord, StateDir};
 use crate::shim::supervisor::Supervisor;
 use crate::shim::task::{Shared, Task};
 use crate::shim::wire::{Report, StartRequest, WireError};
-use crate::spec::{ContainerSpec, ExecSpec, HookStage, OciRuntime};
+use crate::spec::{ContainerSpec, ExecSpec, HookStage, Namespace, OciRuntime};
 use crate::sys::linux::{self, SingleThreaded};
 
 pub(crate) mod attachment;
@@ -61,7 +62,10 @@ pub(crate) fn run(single_threaded: &SingleThreaded, shared: &Shared, task: Task)
     };
     let started =
         become_subreaper().and_then(|sigchld| match (wire::decode_request(request)?, extra) {
-            (StartRequest::Start(spec), gate) => {
+            (StartRequest::Start(mut spec), gate) => {
+                // As in Docker, there is no init where it would not be process 1.
+                spec.init &= spec.namespaces.pid == Namespace::New;
+                let _init = spec.init.then(|| init::install(&mut spec)).transpose()?;
                 starter.start_container(&spec, gate.map(Gate), sigchld)
             }
             (StartRequest::Exec(spec, state), Some(target)) => {

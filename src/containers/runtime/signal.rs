@@ -98,6 +98,14 @@ fn offset(text: &str, sign: char) -> Option<i32> {
     is_numeric.then(|| digits.parse().ok()).flatten()
 }
 
+/// As in shells, a process killed by a signal has exit code 128 + the signal.
+pub(crate) fn exit_code(status: rustix::process::WaitStatus) -> i32 {
+    match status.terminating_signal() {
+        Some(signal) => 128 + signal,
+        None => status.exit_status().unwrap_or(0),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

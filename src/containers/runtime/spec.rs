@@ -78,9 +78,11 @@ pub struct ContainerSpec {
     /// Allows all devices, and makes `/sys` and the cgroups writable. The caller sets capabilities, seccomp
     /// and masked paths separately.
     pub privileged: bool,
-    /// Whether a built-in init forwards signals and reaps orphans. Without `args` it runs alone as a pause
-    /// process, keeping a PID namespace alive until it is killed.
+    /// Whether a built-in init forwards signals and reaps orphans in a new PID namespace. Without `args` it runs
+    /// alone as a pause process, keeping that namespace alive until it is killed.
     pub init: bool,
+    /// A user to add to the root's `/etc/passwd` and `/etc/group`, unless they have its IDs.
+    pub account: Option<Account>,
     /// The size of `/dev/shm`. If 0, it is not mounted.
     pub shm_bytes: u64,
     pub stdio: Stdio,
@@ -126,6 +128,7 @@ impl ContainerSpec {
             runtime: None,
             privileged: false,
             init: false,
+            account: None,
             shm_bytes: SHM_BYTES,
             stdio: Stdio::default(),
             log: None,
@@ -140,6 +143,14 @@ impl ContainerSpec {
         self.masked_paths.clear();
         self.readonly_paths.clear();
     }
+}
+
+/// A user and its group, by their IDs in the container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    pub name: String,
+    pub uid: u32,
+    pub gid: u32,
 }
 
 /// An overlayfs root file system.

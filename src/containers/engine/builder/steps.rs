@@ -36,8 +36,8 @@ use crate::core::Core;
 use crate::network::endpoints;
 use crate::state::records::{ContainerRecord, FORMAT};
 
-/// The hostname is fixed so that builds are reproducible.
-const HOSTNAME: &str = "build";
+/// Fixed, so that builds are reproducible. Scripts recognize a build by BuildKit's.
+const HOSTNAME: &str = "buildkitsandbox";
 const OUTPUT_BUFFER_CHUNKS: usize = 64;
 /// Mount points of the kernel file systems, present in every rootfs.
 const KERNEL_MOUNTS: [&str; 3] = ["/proc", "/sys", "/dev"];
@@ -201,6 +201,8 @@ fn step_record(step: &RunStep, steps: &Steps) -> Result<ContainerRecord> {
         networks: networks.collect(),
         ..ContainerSpec::default()
     });
+    // The name resolves on every network, also on the host's.
+    spec.extra_hosts.push((HOSTNAME.into(), "127.0.0.1".into()));
     priority::lower(core, &mut spec);
     let mut record = ContainerRecord {
         format: FORMAT,

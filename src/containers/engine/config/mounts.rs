@@ -1,19 +1,21 @@
 //! A container's mounts: planned at creation, and resolved to host paths at each start.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Id, Kind, Result};
 use orc_host::container::{ContainerSpec, Mount, MountKind, MountPoint, Submounts};
 use orc_host::volume::{VolumeSpec, plugin_name};
 use orc_notation::digest::Digest;
 use orc_runtime::spec::{self, Propagation};
+use rustix::fs::{Mode, OFlags};
 
 use crate::config::api_socket;
 use crate::config::effective::{EffectiveConfig, mount_target};
 use crate::config::option_strings::{parse_propagation, tmpfs};
 use crate::config::secret_files::to_mounts;
 use crate::core::Core;
+use crate::image::layers;
 use crate::state::records::ContainerRecord;
 use crate::volume::volumes::Volumes;
 
@@ -133,6 +135,37 @@ fn check_source_exists(source: &Path) -> Result<()> {
     }
 }
 
+/// Rejects a missing source whose target is a file of the image, before a directory is created in its place.
+pub(crate) fn check_missing_files(
+    mounts: &[Mount],
+    lowers: &[PathBuf],
+    socket: &Path,
+) -> Result<()> {
+    for mount in mounts {
+        let is_parent =
+            |other: &Mount| other != mount && Path::new(mount.target()).starts_with(other.target());
+        if let Mount::Bind {
+            source,
+            target,
+            create_source: true,
+            ..
+        } = mount
+            && api_socket::resolve(source, socket)
+                .try_exists()
+                .is_ok_and(|exists| !exists)
+            && !mounts.iter().any(is_parent)
+            && let Ok(file) = layers::open(lowers)?.open_at(target, OFlags::PATH, Mode::empty())
+            && !std::fs::File::from(file).metadata()?.is_dir()
+        {
+            return Err(Error::invalid(format!(
+                "bind source {} does not exist, and a new directory cannot be mounted onto the file {target}: create the source, or correct its path",
+                source.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Resolves the mounts for the runtime. Volumes stay mounted until `owner` releases them.
 pub(crate) fn resolve(
     core: &Core,
@@ -210,7 +243,8 @@ fn resolve_mount(mount: &Mount, core: &Core, owner: &Id) -> Result<spec::Mount> 
                 target: target.clone(),
                 readonly,
                 submounts: Submounts::Follow,
-                propagation: Propagation::Private,
+                // As in Docker, what a volume's driver mounts later appears in the container.
+                propagation: Propagation::Slave,
             })
         }
         Mount::Image {

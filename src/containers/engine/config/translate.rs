@@ -206,12 +206,9 @@ pub(crate) fn process_limits(
 
 /// The capabilities of the container's process.
 pub(crate) fn capabilities(spec: &host::ContainerSpec) -> Result<Set> {
-    let base = if spec.privileged {
-        Set::ALL
-    } else {
-        Set::DEFAULT
-    };
-    base.apply(&spec.cap_add, &spec.cap_drop)
+    // The names are checked even where they have no effect.
+    let requested = Set::DEFAULT.apply(&spec.cap_add, &spec.cap_drop)?;
+    Ok(if spec.privileged { Set::ALL } else { requested })
 }
 
 /// Returns a warning for each requested limit that the host does not allow.
@@ -395,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn privileged_is_unconfined_but_honours_cap_drop() {
+    fn privileged_is_unconfined_despite_cap_drop() {
         let runtime_spec = translate(
             host::ContainerSpec {
                 privileged: true,
@@ -406,9 +403,7 @@ mod tests {
         );
         assert!(runtime_spec.masked_paths.is_empty() && runtime_spec.privileged);
         assert_eq!(runtime_spec.process.seccomp, Seccomp::Unconfined);
-        let capabilities = runtime_spec.process.capabilities;
-        assert!(!capabilities.contains(orc_runtime::isolation::capability::NET_ADMIN));
-        assert!(capabilities.contains(orc_runtime::isolation::capability::SYS_ADMIN));
+        assert_eq!(runtime_spec.process.capabilities, Set::ALL);
     }
 
     #[test]

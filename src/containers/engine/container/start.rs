@@ -307,6 +307,7 @@ fn prepare(core: &Core, record: &ContainerRecord) -> Result<Prepared> {
         .images
         .snapshot(&record.id, &image)
         .context(|| format!("image {}", record.spec.image))?;
+    mounts::check_missing_files(&record.mounts, &snapshot.lowers, &core.socket)?;
     let mut mounts = mounts::resolve(core, record, &record.id)?;
     let state_dir = core.store.dirs().run_container(&record.id);
     fs::remove_dir_all(&state_dir)?;

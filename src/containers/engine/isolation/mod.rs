@@ -69,7 +69,6 @@ pub(crate) fn configure(
     let wants_proc_limits = bool_label(&spec.labels, PROC_LIMITS_LABEL)?;
     let is_built_in = external_runtime(core, record)?.is_none();
     let needs_built_in = [
-        ("--init", spec.init),
         ("--userns", users::mode(core, record).is_some()),
         ("--proc-limits", wants_proc_limits == Some(true)),
         (
@@ -169,6 +168,7 @@ pub(crate) async fn apply(
 ) -> Result<ContainerSpec> {
     spec.runtime = external_runtime(core, record)?;
     spec.process.isolation = process_isolation(core, record)?;
+    spec.account = users::account(record)?;
     if record.effective.isolation.systemd {
         systemd::apply(&mut spec);
     }

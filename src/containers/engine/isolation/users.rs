@@ -13,8 +13,10 @@ use std::sync::Arc;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Result};
 use orc_host::container::isolation::{KeepId, UserNamespace as Mode};
+use orc_linux::root::Root;
 use orc_linux::userns::{self, IdMap, IdMaps, IdRange, NamespaceHolder};
-use orc_runtime::spec::UserNamespace;
+use orc_runtime::isolation::user;
+use orc_runtime::spec::{Account, UserNamespace};
 use rustix::mount::UnmountFlags;
 use rustix::thread::UnshareFlags;
 
@@ -51,6 +53,21 @@ pub(super) fn check(core: &Core, record: &ContainerRecord) -> Result<Option<Stri
     };
     let [user, group] = caller_ids(keep)?;
     Ok(Some(format!("{}:{}", user.inside, group.inside)))
+}
+
+/// With `keep-id`, the calling user, under the name that this host has for them.
+pub(super) fn account(record: &ContainerRecord) -> Result<Option<Account>> {
+    let (Mode::KeepId(keep), None) = (record.spec.userns, &record.sandbox) else {
+        return Ok(None);
+    };
+    let [uid, gid] = caller_ids(keep)?.map(|range| range.inside);
+    let [on_host, _] = caller_ids(KeepId { uid: None, ..keep })?;
+    let name = user::name_of(&Root::open(Path::new("/"))?, on_host.inside);
+    Ok(Some(Account {
+        name: name.unwrap_or_else(|| "user".into()),
+        uid,
+        gid,
+    }))
 }
 
 /// The UID and GID mappings of the calling user.

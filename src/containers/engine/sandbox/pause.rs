@@ -4,6 +4,8 @@
 //! It runs as a container without a record, image or command, under the sandbox's ID. No state is kept in
 //! memory: it is looked up when needed, and started if it is not running.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use orc_base::{Context, Error, Id, Result, fs};
@@ -70,6 +72,8 @@ fn prepare(core: &Core, id: &Id, scratch: &Path) -> Result<ContainerSpec> {
     for directory in [&lower, &upper, &work, &state_dir] {
         fs::create_dir_all(directory, 0o700)?;
     }
+    // This is the mode of `/`, where the process finds its program.
+    std::fs::set_permissions(&upper, Permissions::from_mode(0o755))?;
     let rootfs = Rootfs {
         lowers: vec![lower],
         upper,

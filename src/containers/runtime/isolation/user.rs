@@ -10,6 +10,8 @@ use orc_base::{Context, Error, Kind, Result};
 use orc_linux::root::Root;
 use rustix::fs::{FileType, Mode, OFlags};
 
+pub(crate) const PASSWD: &str = "/etc/passwd";
+pub(crate) const GROUP: &str = "/etc/group";
 const MAX_FILE_BYTES: u64 = 8 << 20;
 /// The largest UID or GID. 2^31 - 1 is excluded because some programs treat it as -1.
 const MAX_ID: u32 = i32::MAX as u32 - 1;
@@ -34,8 +36,8 @@ pub(crate) fn resolve(
     extra_groups: &[String],
     image_groups: Option<bool>,
 ) -> Result<Identity> {
-    let passwd = read(root, "/etc/passwd")?;
-    let group = read(root, "/etc/group")?;
+    let passwd = read(root, PASSWD)?;
+    let group = read(root, GROUP)?;
     find_identity(&passwd, &group, user, extra_groups, image_groups)
 }
 
@@ -43,6 +45,13 @@ pub(crate) fn resolve(
 pub fn resolve_ids(root: &Root, user: &str) -> Result<(u32, u32)> {
     let identity = resolve(root, user, &[], None)?;
     Ok((identity.uid, identity.gid))
+}
+
+/// The name that the `/etc/passwd` of `root` has for `uid`.
+pub fn name_of(root: &Root, uid: u32) -> Option<String> {
+    find_user(&read(root, PASSWD).ok()?, &uid.to_string())
+        .ok()?
+        .name
 }
 
 fn find_identity(
@@ -215,7 +224,7 @@ fn parse_group_line(line: &str) -> Option<GroupEntry<'_>> {
 }
 
 /// Reads a file from the image. A missing file is treated as empty.
-fn read(root: &Root, path: &str) -> Result<String> {
+pub(crate) fn read(root: &Root, path: &str) -> Result<String> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
     let fd = match root.open_at(path, flags, Mode::empty()) {
         Err(error) if error.kind() == Kind::NotFound => return Ok(String::new()),

@@ -7,12 +7,15 @@ use oci_spec::OciSpecError;
 use oci_spec::runtime as oci;
 
 use crate::cgroup::{Layout, devices};
+use crate::isolation::capability::Set;
 use crate::isolation::user::Identity;
+use crate::oci::gvisor;
+use crate::process::program::with_home;
 use crate::rootfs::build::split_pattern;
 use crate::seccomp;
 use crate::spec::{
-    ContainerSpec, DeviceKind, HookStage, Hooks, Mount, Namespace, ProcessSpec, Propagation,
-    Seccomp, Stdio,
+    ContainerSpec, DeviceKind, HookStage, Hooks, Mount, Namespace, OciRuntime, ProcessSpec,
+    Propagation, Seccomp, Stdio,
 };
 
 type Result<T> = std::result::Result<T, OciSpecError>;
@@ -49,31 +52,39 @@ pub(super) fn config(
     user: &Identity,
     bundle: &Path,
     layout: &Layout,
+    runtime: &OciRuntime,
 ) -> Result<oci::Spec> {
     let root = oci::RootBuilder::default()
         .path(bundle.join(ROOTFS))
         .readonly(spec.rootfs.readonly);
     let mut config = oci::SpecBuilder::default()
         .root(root.build()?)
-        .process(process(&spec.process, user, spec.stdio)?)
+        .process(process(&spec.process, user, spec.stdio, runtime)?)
         .mounts(mounts(spec, bundle)?)
         .linux(linux(spec, layout)?)
         .build()?;
     // gVisor's kernel does not see a pod's UTS namespace.
-    let has_own_uts = spec.namespaces.uts == Namespace::New
-        || spec
-            .runtime
-            .as_ref()
-            .is_some_and(|runtime| runtime.is_gvisor());
+    let has_own_uts = spec.namespaces.uts == Namespace::New || runtime.is_gvisor();
     config.set_hostname(has_own_uts.then(|| spec.hostname.clone()));
     config.set_domainname(spec.domainname.clone().filter(|_| has_own_uts));
     config.set_hooks(spec.hooks.as_ref().map(hooks).transpose()?);
     Ok(config)
 }
 
-pub(super) fn process(spec: &ProcessSpec, user: &Identity, stdio: Stdio) -> Result<oci::Process> {
+pub(super) fn process(
+    spec: &ProcessSpec,
+    user: &Identity,
+    stdio: Stdio,
+    runtime: &OciRuntime,
+) -> Result<oci::Process> {
+    let known = if runtime.is_gvisor() {
+        gvisor::capabilities()
+    } else {
+        Set::ALL
+    };
     let names = spec
         .capabilities
+        .intersection(known)
         .iter()
         .map(|capability| from_name(capability.to_string()));
     let bounding: oci::Capabilities = names.collect::<Result<_>>()?;
@@ -98,10 +109,6 @@ pub(super) fn process(spec: &ProcessSpec, user: &Identity, stdio: Stdio) -> Resu
             .hard(limit.hard.cast_unsigned())
             .build()
     });
-    let mut env = spec.env.clone();
-    if !env.iter().any(|entry| entry.starts_with("HOME=")) {
-        env.push(format!("HOME={}", user.home));
-    }
     let owner = oci::UserBuilder::default()
         .uid(user.uid)
         .gid(user.gid)
@@ -110,7 +117,7 @@ pub(super) fn process(spec: &ProcessSpec, user: &Identity, stdio: Stdio) -> Resu
         .terminal(stdio.terminal)
         .user(owner.build()?)
         .args(spec.args.clone())
-        .env(env)
+        .env(with_home(&spec.env, &user.home))
         .cwd(Path::new("/").join(&spec.cwd))
         .capabilities(capabilities.build()?)
         .rlimits(rlimits.collect::<Result<Vec<_>>>()?)

@@ -9,9 +9,15 @@ use rustix::mount::{MountAttrFlags, MountFlags, mount};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout, stderr, stdin, stdout};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use crate::isolation::capability::Set;
 use crate::isolation::namespaces;
 use crate::process::stdio::is_device;
 use crate::rootfs::mount::create_filesystem;
+
+/// Debian's runsc refuses the capabilities from `CAP_PERFMON` on, whose features gVisor does not have.
+pub(super) fn capabilities() -> Set {
+    Set::from_bits((1 << 38) - 1)
+}
 
 /// runsc chowns its stdio, so it gets a device node of its own in place of the host's `/dev/null`.
 pub(super) fn use_private_null() -> Result<()> {

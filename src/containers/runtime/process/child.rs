@@ -102,16 +102,11 @@ impl Child<'_> {
         if let Some(hooks) = hooks {
             hooks.run_inside(self.single_threaded, HookStage::StartContainer)?;
         }
-        match spec.init {
-            false => self.execute(&prepared.program),
-            true if spec.process.args.is_empty() => {
-                self.channel.send(&ChildMessage::Executing)?;
-                init::pause(self.single_threaded)
-            }
-            true => init::with_child(self.single_threaded, spec.stdio.terminal, || {
-                self.execute(&prepared.program)
-            }),
+        if let Some(command) = init::command(&spec.process.args).filter(|_| spec.init) {
+            // Init can report a failure only in the log, after the start has succeeded.
+            Program::new(command, &spec.process.env, &prepared.identity.home)?.check()?;
         }
+        self.execute(&prepared.program, spec.init)
     }
 
     /// Sets up and executes an additional process in a running container.
@@ -146,7 +141,7 @@ impl Child<'_> {
         )?;
         namespaces::enter_user_namespace(self.single_threaded, resources.userns.fd())?;
         self.confine(&spec.process, &prepared, &resources)?;
-        self.execute(&prepared.program)
+        self.execute(&prepared.program, false)
     }
 
     /// Resolves and opens everything that requires privileges.
@@ -196,10 +191,14 @@ impl Child<'_> {
         warning.map_or(Ok(()), |warning| self.channel.warn(&warning))
     }
 
-    fn execute(&self, program: &Program) -> Result<Infallible> {
+    fn execute(&self, program: &Program, is_init: bool) -> Result<Infallible> {
         linux::set_cloexec_from(FIRST_NON_STDIO_FD).context(|| "close file descriptors")?;
         self.channel.send(&ChildMessage::Executing)?;
         disposition::restore()?;
+        if is_init {
+            // The kernel would discard a signal that arrives before init has blocked it.
+            linux::block_signals();
+        }
         Err(program.execute())
     }
 }

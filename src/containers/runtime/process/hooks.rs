@@ -16,8 +16,8 @@ use serde_json::json;
 
 use crate::isolation::namespaces;
 use crate::process::disposition;
-use crate::process::init::exit_code;
 use crate::signal;
+use crate::signal::exit_code;
 use crate::spec::{ContainerSpec, Hook, HookStage, Hooks, Namespace, Namespaces, OciRuntime};
 use crate::sys::linux::{self, SingleThreaded};
 

@@ -2,10 +2,11 @@
 //!
 //! Like a shell, the search calls `execve` on each candidate, so there is no race between check and use.
 
+use std::convert::Infallible;
 use std::ffi::CString;
 
 use orc_base::{Error, Result};
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Access, Mode, OFlags, access};
 use rustix::io::Errno;
 
 use crate::sys::linux;
@@ -29,13 +30,7 @@ impl Program {
     pub(crate) fn new(args: &[String], env: &[String], home: &str) -> Result<Self> {
         let name = args.first().cloned().unwrap_or_default();
         let path = env_value(env, "PATH").unwrap_or(DEFAULT_PATH);
-        let mut env = c_strings(env)?;
-        if !env
-            .iter()
-            .any(|entry| entry.as_bytes().starts_with(b"HOME="))
-        {
-            env.push(c_string(&format!("HOME={home}"))?);
-        }
+        let env = c_strings(&with_home(env, home))?;
         Ok(Self {
             candidates: c_strings(&candidates(&name, path))?,
             args: c_strings(args)?,
@@ -46,17 +41,33 @@ impl Program {
 
     /// Returns only if no candidate could be executed.
     pub(crate) fn execute(&self) -> Error {
+        let execute =
+            |path: &CString| Err::<Infallible, _>(linux::execve(path, &self.args, &self.env));
+        let Err(error) = self.search(execute);
+        error
+    }
+
+    /// Fails if the command or its interpreter is missing, or if this process may not execute it.
+    pub(crate) fn check(&self) -> Result<()> {
+        self.search(|path| {
+            access(path, Access::EXEC_OK)?;
+            interpreter(path).map_or(Ok(()), |name| access(name, Access::EXEC_OK))
+        })
+    }
+
+    fn search<T>(&self, attempt: impl Fn(&CString) -> Result<T, Errno>) -> Result<T> {
         let mut last_error = Errno::NOENT;
         for candidate in &self.candidates {
-            match linux::execve(candidate, &self.args, &self.env) {
+            match attempt(candidate) {
+                Ok(found) => return Ok(found),
                 // Not found: try the next directory.
-                Errno::NOENT | Errno::NOTDIR if self.candidates.len() > 1 => {}
+                Err(Errno::NOENT | Errno::NOTDIR) if self.candidates.len() > 1 => {}
                 // Found but not executable: remember the error and continue, as a shell does.
-                Errno::ACCESS if self.candidates.len() > 1 => last_error = Errno::ACCESS,
-                errno => return self.explain(errno, std::slice::from_ref(candidate)),
+                Err(Errno::ACCESS) if self.candidates.len() > 1 => last_error = Errno::ACCESS,
+                Err(errno) => return Err(self.explain(errno, std::slice::from_ref(candidate))),
             }
         }
-        self.explain(last_error, &self.candidates)
+        Err(self.explain(last_error, &self.candidates))
     }
 
     fn explain(&self, errno: Errno, tried: &[CString]) -> Error {
@@ -70,6 +81,16 @@ impl Program {
             None => error,
         }
     }
+}
+
+/// As in runc, an empty `HOME` counts as missing.
+pub(crate) fn with_home(env: &[String], home: &str) -> Vec<String> {
+    let mut env = env.to_vec();
+    if env_value(&env, "HOME").is_none_or(str::is_empty) {
+        env.retain(|entry| entry != "HOME=");
+        env.push(format!("HOME={home}"));
+    }
+    env
 }
 
 /// The paths to try, in order.
@@ -111,8 +132,8 @@ fn exec_error(name: &str, errno: Errno, exists: bool) -> Error {
     error.within(format!("exec `{truncated}`"))
 }
 
-/// Describes the `#!` line of a script. The kernel reads at most 256 bytes of it.
-fn interpreter_hint(path: &CString) -> Option<String> {
+/// The program in the `#!` line of a script. The kernel reads at most 256 bytes of it.
+fn interpreter(path: &CString) -> Option<String> {
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
     let file = rustix::fs::open(path.as_c_str(), flags, Mode::empty()).ok()?;
     let mut start = [0; 256];
@@ -122,6 +143,11 @@ fn interpreter_hint(path: &CString) -> Option<String> {
         .trim_start_matches([' ', '\t'])
         .split([' ', '\t', '\n'])
         .next()?;
+    (!name.is_empty()).then(|| name.to_owned())
+}
+
+fn interpreter_hint(path: &CString) -> Option<String> {
+    let name = interpreter(path)?;
     Some(match name.strip_suffix('\r') {
         Some(name) => format!(
             "`#!{}` ends with a carriage return, so convert the script's line endings from CRLF to LF",

@@ -8,7 +8,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::pty::OpenptFlags;
 
 /// `DEVPTS_SUPER_MAGIC` (statfs(2)).
-const DEVPTS_MAGIC: u32 = 0x1cd1;
+pub(crate) const DEVPTS_MAGIC: u32 = 0x1cd1;
 
 /// Both sides of one terminal.
 pub(crate) struct Terminal {

@@ -21,14 +21,14 @@ use crate::isolation::user_namespace::UserNs;
 use crate::proc_limits;
 use crate::process::handshake::{Channel, ChildMessage, ParentMessage};
 use crate::process::hooks::HookRunner;
-use crate::process::terminal::Terminal;
+use crate::process::terminal::{DEVPTS_MAGIC, Terminal};
 use crate::rootfs::mount::{
     NODEV, NOEXEC, NOSUID, RDONLY, attach, clone_mount, create_filesystem, create_mount,
     set_attributes,
 };
 pub(crate) use crate::rootfs::source::MountOwner;
 use crate::rootfs::target::{self, FileKind};
-use crate::rootfs::{Step, cgroups, host, overlay, source, tmpfs};
+use crate::rootfs::{Step, account, cgroups, host, overlay, source, tmpfs};
 use crate::spec::{Device, DeviceKind, HookStage, MountFlags, Propagation, Submounts};
 use crate::sys::linux::{MountAttributes, SingleThreaded, mount_setattr};
 
@@ -145,6 +145,7 @@ impl Builder {
                 }
                 Ok(())
             }
+            Step::AddAccount(user) => account::add(self.root()?, user, context.owner.userns),
             Step::Proc => self.mount_proc(),
             Step::Sysctl { path, value } => self.write_sysctl(path, value),
             Step::Sys { readonly } => {
@@ -366,7 +367,11 @@ impl Builder {
 
     fn mount_dev(&mut self, owner: MountOwner<'_>) -> Result<()> {
         let options = owner.options([("mode", "755".to_owned()), ("size", "64m".to_owned())]);
-        let dev = create_filesystem("tmpfs", &options, NOSUID)?;
+        let dev = create_filesystem(
+            "tmpfs",
+            &options,
+            NOSUID | MountAttrFlags::MOUNT_ATTR_STRICTATIME,
+        )?;
         attach(&dev, &target::ensure_top_level_dir(self.root()?, "dev")?)?;
         self.dev = Some(Root::from_fd(dev));
         Ok(())
@@ -423,18 +428,25 @@ impl Builder {
         Ok(())
     }
 
-    /// The terminal comes from the devpts created here and is bind-mounted by descriptor, so an image's
-    /// `/dev/console` or `/dev/pts/0` has no effect (CVE-2025-52565).
+    /// The terminal is opened and bind-mounted by descriptor, so an image's `/dev/console` or `/dev/pts/0` has no
+    /// effect (CVE-2025-52565).
     fn create_console(&mut self, size: Option<(u16, u16)>, channel: &Channel) -> Result<()> {
         let missing = || Error::internal("cannot create a terminal before devpts is mounted");
-        let pts = self.pts.as_ref().ok_or_else(missing)?;
-        let terminal = Terminal::open(pts.as_fd(), size)?;
-        let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::NOFOLLOW;
-        let mode = Mode::from_raw_mode(0o600);
-        drop(self.dev_root()?.open_at("console", flags, mode)?);
-        let flags = OFlags::PATH | OFlags::NOFOLLOW;
-        let console = self.dev_root()?.open_at("console", flags, Mode::empty())?;
-        attach(&clone_mount(terminal.peer.as_fd(), false)?, &console)?;
+        let own = self.pts.as_ref().ok_or_else(missing)?;
+        // A mount such as `/dev:/dev` covers the container's devpts, and ttyname(3) finds only a visible terminal.
+        let visible = self.open_if_exists(Path::new("/dev/pts"))?;
+        let visible =
+            visible.filter(|pts| target::fs_magic(pts).is_ok_and(|magic| magic == DEVPTS_MAGIC));
+        let terminal = visible
+            .and_then(|pts| Terminal::open(pts.as_fd(), size).ok())
+            .map_or_else(|| Terminal::open(own.as_fd(), size), Ok)?;
+        let (dev, flags) = (self.dev_root()?, OFlags::PATH | OFlags::NOFOLLOW);
+        // Unless the user has put a device or a mount there.
+        if dev.open_at("console", flags, Mode::empty()).is_err() {
+            rustix::fs::mknodat(dev, "console", FileType::RegularFile, Mode::RUSR, 0)?;
+            let console = dev.open_at("console", flags, Mode::empty())?;
+            attach(&clone_mount(terminal.peer.as_fd(), false)?, &console)?;
+        }
         channel.send_terminal(&terminal.master)?;
         self.terminal = Some(terminal.peer);
         Ok(())

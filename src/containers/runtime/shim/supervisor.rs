@@ -15,12 +15,12 @@ use rustix::process::{Pid, Signal, WaitOptions};
 
 use crate::cgroup::Cgroup;
 use crate::process::hooks::HookRunner;
-use crate::process::init::exit_code;
 use crate::rootfs::overlay::RootMountGuard;
 use crate::shim::clients::Clients;
 use crate::shim::output::Output;
 use crate::shim::state::StateDir;
 use crate::shim::wire::{self, Packet, Report, ShimRequest, StdioFds};
+use crate::signal::exit_code;
 use crate::spec::{Exit, HookStage};
 use crate::sys::linux::SingleThreaded;
 

@@ -226,23 +226,6 @@ pub(crate) fn signal_fd(signals: &[c_int]) -> Result<OwnedFd, Errno> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
 }
 
-/// Blocks all signals and waits for one. For a process that only handles signals.
-pub(crate) fn wait_for_signal() -> Result<c_int, Errno> {
-    let mut signal = 0;
-    // SAFETY: the set is initialised by sigfillset and outlives the calls; `signal` is writable.
-    let result = unsafe {
-        let mut all: libc::sigset_t = std::mem::zeroed();
-        libc::sigfillset(&raw mut all);
-        libc::sigprocmask(libc::SIG_SETMASK, &raw const all, std::ptr::null_mut());
-        libc::sigwait(&raw const all, &raw mut signal)
-    };
-    match result {
-        0 => Ok(signal),
-        error => Err(Errno::from_raw_os_error(error)),
-    }
-}
-
-/// Blocks all signals, so that none is lost between a fork and [`wait_for_signal`].
 pub(crate) fn block_signals() {
     // SAFETY: the set is initialised by sigfillset and outlives the calls.
     unsafe {

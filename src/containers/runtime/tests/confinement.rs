@@ -131,17 +131,10 @@ async fn only_stdio_is_inherited(fixture: Fixture) {
             let shell_only = open
                 .iter()
                 .all(|fd| matches!(*fd, "0" | "1" | "2" | "3" | "10"));
-            assert!(shell_only || *is_unexpanded_glob(&open), "{outcome:?}");
+            assert!(shell_only, "{outcome:?}");
         }
     }
     drop(held);
-}
-
-fn is_unexpanded_glob<'a>(open: &[&'a str]) -> &'a bool {
-    match open {
-        ["*"] => &true,
-        _ => &false,
-    }
 }
 
 async fn working_directory_cannot_escape_root(fixture: Fixture) {
