@@ -9,6 +9,7 @@ use orc_host::Host;
 use orc_host::container::archive::{ChangeKind, CommitSpec};
 use orc_terminal::{escape, out};
 
+use crate::container::targets;
 use crate::session::Session;
 
 /// Create an image from a container's changes
@@ -94,7 +95,8 @@ impl Diff {
     /// Prints one line per path: A for added, C for changed, D for deleted.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = session.host().await?;
-        for change in host.container_changes(&self.container).await? {
+        let name = targets::find_one(session, &*host, &self.container).await?;
+        for change in host.container_changes(&name).await? {
             let letter = match change.kind {
                 ChangeKind::Added => 'A',
                 ChangeKind::Modified => 'C',

@@ -49,12 +49,8 @@ impl Cp {
         copy::validate(&from, &to)?;
         let host = session.host().await?;
         for location in [&mut from, &mut to] {
-            if let copy::Location::Container { name, .. } = location
-                && host.inspect_container(name).await.is_err()
-                && session.is_manager().await
-                && let Some(id) = targets::find_task(session, None, name).await?
-            {
-                *name = id;
+            if let copy::Location::Container { name, .. } = location {
+                *name = targets::find_one(session, &*host, name).await?;
             }
         }
         self.flags.options().copy(&*host, from, to).await?;

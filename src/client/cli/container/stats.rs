@@ -15,6 +15,7 @@ use orc_host::container::stats::Stats as ContainerStats;
 use orc_terminal::format::{Format, Row};
 use orc_terminal::{out, terminal, views};
 
+use crate::container::targets::Targets;
 use crate::format_flags::Listing;
 use crate::session::Session;
 
@@ -53,15 +54,13 @@ impl Stats {
     /// Runs until interrupted, or until all named containers are gone.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = session.host().await?;
-        for name in &self.names {
-            host.inspect_container(name).await?;
-        }
+        let names = Targets::new(self.names).resolve(session, &*host).await;
         let selection = Selection {
             filter: ContainerFilter {
                 all: self.flags.all,
                 ..ContainerFilter::default()
             },
-            names: self.names,
+            names: names.into_iter().collect::<Result<_, _>>()?,
         };
         show(&*host, &self.flags, &selection.names, async || {
             selection.containers(&*host).await

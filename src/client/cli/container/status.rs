@@ -12,6 +12,7 @@ use orc_terminal::views::{self, describe};
 use orc_terminal::{escape, out};
 use serde_json::json;
 
+use crate::container::targets;
 use crate::inspect;
 use crate::session::Session;
 
@@ -37,10 +38,11 @@ impl Top {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let options = self.options.join(" ");
         let host = session.host().await?;
+        let name = targets::find_one(session, &*host, &self.name).await?;
         let top = if options.is_empty() {
-            host.top(&self.name).await?
+            host.top(&name).await?
         } else {
-            host.top_with_ps_args(&self.name, &options).await?
+            host.top_with_ps_args(&name, &options).await?
         };
         out::bytes(describe::top(&top).as_bytes());
         Ok(OK)
@@ -61,7 +63,9 @@ impl PortCommand {
     /// Fails if the requested port is not published.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let requested: Option<Port> = self.port.as_deref().map(str::parse).transpose()?;
-        let container = session.host().await?.inspect_container(&self.name).await?;
+        let host = session.host().await?;
+        let name = targets::find_one(session, &*host, &self.name).await?;
+        let container = host.inspect_container(&name).await?;
         let mut published = container.published.clone();
         published.sort();
         let mut shown = false;

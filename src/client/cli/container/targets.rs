@@ -51,6 +51,20 @@ pub(super) async fn find(
     found
 }
 
+/// Finds the container that `name` means to a command that works on one: for a service, its first replica.
+pub(super) async fn find_one(session: &Session, host: &dyn Host, name: &str) -> Result<String> {
+    let flags = ServiceFlags::default().into_project_flags(session);
+    match find(session, host, name, || flags.load_or_name(&[])).await {
+        Err(error) if error.kind() == Kind::NotFound && session.is_manager().await => {
+            let project = flags.load_or_name(&[]).ok().map(|project| project.name);
+            find_task(session, project.as_deref(), name)
+                .await?
+                .ok_or(error)
+        }
+        target => Ok(target?.first().to_owned()),
+    }
+}
+
 /// With `--env-name`, the project must not be another, protected environment.
 async fn check_protection(session: &Session) -> Result<()> {
     let client = &session.endpoint.client;
@@ -111,6 +125,14 @@ pub(crate) struct Targets {
 }
 
 impl Targets {
+    /// For a command that has no project flags.
+    pub(super) fn new(names: Vec<String>) -> Self {
+        Self {
+            project: ServiceFlags::default(),
+            names,
+        }
+    }
+
     /// Keeps a container name as given, and expands a service to the names of its containers.
     pub(crate) async fn resolve(self, session: &Session, host: &dyn Host) -> Vec<Result<String>> {
         let flags = self.project.into_project_flags(session);
