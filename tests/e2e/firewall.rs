@@ -348,6 +348,15 @@ fn doctor_fails_exactly_when_containers_would() {
     lab.script("ip rule add to 10.0.0.0/8 prohibit");
     assert_doctor_fails(&lab, "routes", "ip rule add to 10.99.0.1/24 lookup main");
     lab.script("ip rule add to 10.99.0.1/24 lookup main; orc doctor");
+    let report = lab.script(
+        "ip link add narrow mtu 1460 type veth peer name far; ip link set far up; ip link set narrow up
+         ip address add 198.51.100.2/24 dev narrow; ip route replace default via 198.51.100.1
+         orc doctor; ip link delete narrow",
+    );
+    assert!(
+        report.contains("narrow has the MTU 1460, and these networks a larger one"),
+        "{report}"
+    );
     lab.script("echo 0 >/proc/sys/net/ipv4/ip_forward");
     assert_doctor_fails(&lab, "IP forwarding", "sysctl -w net.ipv4.ip_forward=1");
     lab.script("orc daemon stop");

@@ -82,7 +82,8 @@ const TABLE: &[(Setter, Impact, &str)] = &[
     (
         Setter::Writer,
         Impact::Namespace,
-        "orc.dev/client-address orc.dev/loopback-ports orc.dev/made-from orc.dev/policy-peers orc.dev/resolves-to-vip
+        "orc.dev/client-address orc.dev/ipv4-ports orc.dev/ipv6-ports orc.dev/loopback-ports
+         orc.dev/made-from orc.dev/policy-peers orc.dev/resolves-to-vip
          orc.dev/route orc.dev/share-auth orc.dev/share-hosts orc.dev/task-names orc.dev/virtual-ip",
     ),
     // Marathon apps and Mesos tasks. A task counts only for a framework of its own namespace.

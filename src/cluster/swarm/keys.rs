@@ -4,7 +4,7 @@
 //! them.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use orc_base::Time;
 use orc_host::network::cluster::AttachedContainer;
@@ -55,6 +55,16 @@ pub const NETWORKS: Key<Vec<String>> = Key::list("orc.dev/networks");
 pub const INTERNAL_NETWORKS: Key<Vec<String>> = Key::list("orc.dev/internal-networks");
 /// On a Service: the names of the ports that nodes publish only on 127.0.0.1, such as `tcp-80,tcp-443`.
 pub const LOOPBACK_PORTS: Key<Vec<String>> = Key::list("orc.dev/loopback-ports");
+/// On a Service: the names of the ports that nodes publish only on IPv4.
+pub const IPV4_PORTS: Key<Vec<String>> = Key::list("orc.dev/ipv4-ports");
+/// On a Service: the names of the ports that nodes publish only on IPv6.
+pub const IPV6_PORTS: Key<Vec<String>> = Key::list("orc.dev/ipv6-ports");
+/// Each of those lists the names of the ports that are published on that address.
+pub const PORT_ADDRESSES: [(Key<Vec<String>>, IpAddr); 3] = [
+    (LOOPBACK_PORTS, IpAddr::V4(Ipv4Addr::LOCALHOST)),
+    (IPV4_PORTS, IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
+    (IPV6_PORTS, IpAddr::V6(Ipv6Addr::UNSPECIFIED)),
+];
 /// The Docker labels that are not valid Kubernetes labels, as JSON.
 pub(crate) const LABELS: Key<BTreeMap<String, String>> = Key::json("orc.dev/labels");
 /// The status of the last update.

@@ -35,8 +35,8 @@ pub use nodes::{
     ManagerStatus, Node, NodeSpec, NodeState, Rotate, parse_address,
 };
 pub use service::{
-    CreatedService, FailureAction, Resolution, Service, ServiceMode, ServicePort, ServiceSpec,
-    UPDATE_BLOCKED_PREFIX, UpdatePolicy, UpdateState, UpdateStatus, allowed_failures,
+    CreatedService, FailureAction, PortFamily, Resolution, Service, ServiceMode, ServicePort,
+    ServiceSpec, UPDATE_BLOCKED_PREFIX, UpdatePolicy, UpdateState, UpdateStatus, allowed_failures,
 };
 pub use source::{Source, SourceFile, SourceKind, SourceSpec, is_template_driver};
 pub use task::{Hooks, Sidecar, Task, TaskLogLine, TaskSpec, TaskState, Verbatim};

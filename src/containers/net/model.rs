@@ -388,8 +388,7 @@ pub struct Sandbox {
     /// See [`AttachRequest::allow_forwarding`].
     #[serde(default)]
     pub forwards: bool,
-    /// Additional listeners on `[::1]` that the daemon relays, for clients that resolve `localhost` to IPv6.
-    /// See `crate::ports::relay`.
+    /// The listeners on `[::1]` of a container that release 0.4 or an earlier one has started.
     #[serde(default)]
     pub relayed: Vec<PublishedPort>,
 }

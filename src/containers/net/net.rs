@@ -705,7 +705,7 @@ async fn watch_rules(
 }
 
 /// Recreates links that another program deletes: bridges (reattaching their containers), container interfaces
-/// and the overlay.
+/// and the overlay with its routing rules.
 async fn watch_links(mut watch: Watch, registry: Arc<RwLock<Registry>>, worker: Worker<Runner>) {
     let is_ours = |name: &str| {
         let registry = registry.read();

@@ -15,7 +15,7 @@ mod endpoints;
 mod publish;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
@@ -333,14 +333,11 @@ impl Runner {
         } else {
             &request.ports[..]
         };
-        let mut reserved = match ports {
+        let reserved = match ports {
             [] => Vec::new(),
             _ => port::reserve_all(ports, defaults, &self.registry().ports())?,
         };
         sandbox.ports = reserved.iter().map(|reserved| reserved.port).collect();
-        let localhost = port::reserve_localhost(&reserved);
-        sandbox.relayed = localhost.iter().map(|reserved| reserved.port).collect();
-        reserved.extend(localhost);
         if bridged.primary().is_none() && !sandbox.ports.is_empty() {
             tracing::warn!(
                 container = %sandbox.name,
@@ -386,6 +383,7 @@ impl Runner {
             let _runtime = self.runtime.enter();
             Relays::start(reservations)?
         };
+        relays.restrict(self.has_ingress_policy(sandbox));
         relays.set_targets(sandbox.targets());
         let ports = HeldPorts {
             _reservations: reserved,
@@ -393,6 +391,41 @@ impl Runner {
         };
         self.ports.insert(sandbox.container.clone(), ports);
         Ok(())
+    }
+
+    /// Until the policies are known, any pod may have one.
+    fn has_ingress_policy(&self, sandbox: &Sandbox) -> bool {
+        sandbox.endpoints.iter().any(|endpoint| {
+            let is_pod = self
+                .registry()
+                .network(&endpoint.network)
+                .is_ok_and(Network::has_pods);
+            is_pod && self.is_isolated(endpoint.address)
+        })
+    }
+
+    fn is_isolated(&self, pod: Ipv4Addr) -> bool {
+        self.policies
+            .as_ref()
+            .is_none_or(|all| all.get(&pod).is_some_and(|policy| policy.ingress.is_some()))
+    }
+
+    /// Keeps the relays from getting round the policies, after those or the services have changed.
+    fn restrict_relays(&self) {
+        for (container, ports) in &self.ports {
+            let sandbox = self
+                .registry()
+                .sandboxes
+                .get(container)
+                .filter(|sandbox| !sandbox.ports.is_empty())
+                .cloned();
+            ports
+                .relays
+                .restrict(sandbox.is_some_and(|sandbox| self.has_ingress_policy(&sandbox)));
+        }
+        let services = self.services.iter().flat_map(|all| &all.families[0]);
+        self.node_ports
+            .restrict(services, |pod| self.is_isolated(pod));
     }
 
     /// Points a container's relays at its current addresses.
@@ -734,12 +767,7 @@ impl Runner {
 
     /// The MTU of the host interface that has `address`.
     pub(crate) fn interface_mtu(&mut self, address: Ipv4Addr) -> Result<u32> {
-        let all = self.routes.addresses()?;
-        let mut owners = all
-            .iter()
-            .filter(|(_, other, _)| *other == IpAddr::V4(address));
-        let links = self.routes.links()?;
-        let found = owners.find_map(|(index, ..)| links.iter().find(|link| link.index == *index));
+        let found = self.routes.link_with_address(address.into())?;
         found.map(|link| link.mtu).ok_or_else(|| {
             Error::not_found(format!(
                 "no interface on this host has the address {address}"

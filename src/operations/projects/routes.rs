@@ -1,13 +1,14 @@
 //! Checks a project's routes after a release, and reports its addresses on either target.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_compose::job::notice::{Notice, Report};
 use orc_compose::state::names;
 use orc_host::ingress::CertificateState;
+use orc_host::network::PublishedPort;
 use orc_swarm::served_routes::{ServiceRoutes, project_routes};
 use tokio::time::Instant;
 
@@ -136,15 +137,18 @@ async fn published_ports(context: &ProjectContext<'_>) -> Result<Vec<(String, St
     {
         for port in &container.published {
             // A port on all addresses is listed once, not for each family.
-            let ip = if port.host_ip.is_unspecified() {
-                Ipv4Addr::UNSPECIFIED.into()
-            } else {
-                port.host_ip
+            let is_ipv4_too = |other: &PublishedPort| {
+                other.host_ip == Ipv4Addr::UNSPECIFIED
+                    && (other.port, other.host_port) == (port.port, port.host_port)
             };
+            if port.host_ip == Ipv6Addr::UNSPECIFIED && container.published.iter().any(is_ipv4_too)
+            {
+                continue;
+            }
             let service_ports = ports
                 .entry(names::service(container).to_owned())
                 .or_default();
-            service_ports.insert(((ip, port.host_port).into(), port.port.to_string()));
+            service_ports.insert(((port.host_ip, port.host_port).into(), port.port.to_string()));
         }
     }
     let row = |(service, ports): (String, BTreeSet<(SocketAddr, String)>)| {

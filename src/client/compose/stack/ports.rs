@@ -30,24 +30,31 @@ pub(super) fn published(
             }
             first
         });
-        all.push(ServicePort {
+        let port = ServicePort {
             protocol: binding.port.protocol,
             target: number,
             published,
             on_host,
-            loopback,
             ..ServicePort::default()
-        });
-    }
-    // A port published on all addresses already covers 127.0.0.1.
-    let on_all_addresses: Vec<ServicePort> =
-        all.iter().filter(|port| !port.loopback).cloned().collect();
-    all.retain(|port| {
-        let same = |other: &ServicePort| {
-            (other.protocol, other.published) == (port.protocol, port.published)
         };
-        !port.loopback || port.published.is_none() || !on_all_addresses.iter().any(same)
-    });
-    all.dedup();
-    Ok(all)
+        all.push(port.on_address(binding.host_ip));
+    }
+    // The bindings of one port on several addresses become one that covers them all.
+    let mut merged: Vec<ServicePort> = Vec::new();
+    for port in all {
+        let is_same = |other: &&mut ServicePort| {
+            (other.protocol, other.published) == (port.protocol, port.published)
+                && (**other == port
+                    || port.published.is_some()
+                        && (other.loopback != port.loopback
+                            || (other.target, other.on_host) == (port.target, port.on_host)))
+        };
+        match merged.iter_mut().find(is_same) {
+            None => merged.push(port),
+            Some(other) if other.loopback => *other = port,
+            Some(other) if !port.loopback && other.family != port.family => other.family = None,
+            Some(_) => {}
+        }
+    }
+    Ok(merged)
 }

@@ -2,7 +2,7 @@
 //! that they would have on one host.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -144,19 +144,18 @@ pub fn from_task(deployed: &Deployed, service: &Service, task: &Task) -> Contain
         .iter()
         .filter(|port| !port.on_host)
         .chain(&task.ports);
-    let published = ports.filter_map(|port| {
-        let address = if port.loopback {
-            Ipv4Addr::LOCALHOST
-        } else {
-            Ipv4Addr::UNSPECIFIED
-        };
-        Some(PublishedPort {
-            port: Port {
-                number: port.target,
-                protocol: port.protocol,
-            },
-            host_ip: address.into(),
-            host_port: port.published?,
+    let published = ports.flat_map(|port| {
+        let both = || vec![Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+        let addresses = port.address().map_or_else(both, |address| vec![address]);
+        addresses.into_iter().filter_map(move |host_ip| {
+            Some(PublishedPort {
+                port: Port {
+                    number: port.target,
+                    protocol: port.protocol,
+                },
+                host_ip,
+                host_port: port.published?,
+            })
         })
     });
     container.published = published.collect();

@@ -94,9 +94,12 @@ fn image(reference: &str) -> String {
 fn ports<'a>(ports: impl IntoIterator<Item = &'a ServicePort>) -> String {
     let port = |port: &ServicePort| {
         let published = port.published?;
-        let address = if port.loopback { "127.0.0.1" } else { "*" };
+        let address = port.address().map_or_else(
+            || format!("*:{published}"),
+            |ip| std::net::SocketAddr::new(ip, published).to_string(),
+        );
         let (target, protocol) = (port.target, port.protocol);
-        Some(format!("{address}:{published}->{target}/{protocol}"))
+        Some(format!("{address}->{target}/{protocol}"))
     };
     let ports = ports.into_iter().filter_map(port);
     ports.collect::<Vec<_>>().join(", ")

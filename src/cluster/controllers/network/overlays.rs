@@ -260,6 +260,7 @@ pub(super) fn virtual_port(service: &Service, slices: &[&EndpointSlice]) -> Opti
         protocol: Protocol::Tcp,
         node_port: None,
         loopback: false,
+        relays_ipv6: false,
         endpoints: tasks
             .into_iter()
             .map(|task| SocketAddrV4::new(task, 0))

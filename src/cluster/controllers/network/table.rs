@@ -15,7 +15,7 @@ use orc_kube::annotation::or_warn;
 use orc_kube::node_keys::{ADDRESS, ENCRYPTED, WIREGUARD_KEY};
 use orc_reconcile::cache::{Cache, Table};
 use orc_reconcile::object::ResourceExt;
-use orc_swarm::keys::{ALIASES, LOOPBACK_PORTS, SERVICE};
+use orc_swarm::keys::{ALIASES, IPV4_PORTS, IPV6_PORTS, LOOPBACK_PORTS, SERVICE};
 
 use crate::network::overlays::{Overlays, stable_address, virtual_port};
 use crate::network::policy::policies;
@@ -197,12 +197,22 @@ fn ports(
             endpoints: endpoints(only_on(&spec.internal_traffic_policy)),
             ..base.clone()
         };
+        let [loopback, only_ipv4, only_ipv6] =
+            [LOOPBACK_PORTS, IPV4_PORTS, IPV6_PORTS].map(|key| {
+                key.items(service)
+                    .any(|name| port.name.as_deref() == Some(name))
+            });
+        let is_ipv4 = matches!(family, IpFamily::Ipv4);
         let external = ServicePort {
             addresses: external_ips.clone(),
-            node_port: port_number(port.node_port),
-            loopback: LOOPBACK_PORTS
-                .items(service)
-                .any(|name| port.name.as_deref() == Some(name)),
+            node_port: port_number(port.node_port).filter(|_| is_ipv4 || !only_ipv4),
+            // The relay connects to 127.0.0.1.
+            loopback: loopback || only_ipv6 && is_ipv4,
+            // As Docker publishes ports. A Kubernetes Service names its own families.
+            relays_ipv6: is_ipv4
+                && !loopback
+                && !only_ipv4
+                && service.labels().contains_key(SERVICE),
             endpoints: endpoints(only_on(&spec.external_traffic_policy)),
             clients: if preserves_client_ip {
                 NodePortClients::Preserved
@@ -299,6 +309,7 @@ fn empty_port(port: &Port, spec: &ServiceSpec) -> Option<ServicePort> {
         protocol: protocol(port.protocol.as_deref())?,
         node_port: None,
         loopback: false,
+        relays_ipv6: false,
         endpoints: Vec::new(),
         session_affinity: spec.session_affinity.as_deref() == Some("ClientIP"),
         affinity_seconds: timeout

@@ -24,7 +24,7 @@ use serde_json::Value;
 
 use crate::extras::Extras;
 use crate::extras::variables::Variables;
-use crate::keys::{EXTRAS, FORCE_UPDATE, LOOPBACK_PORTS, MAY_EXIT, SERVICE, TASK_LABEL_PREFIX};
+use crate::keys::{EXTRAS, FORCE_UPDATE, MAY_EXIT, PORT_ADDRESSES, SERVICE, TASK_LABEL_PREFIX};
 use crate::names::{service_name, stack_of};
 
 /// Builds the service spec from a workload and the Services that select its pods.
@@ -216,39 +216,48 @@ pub fn host_ports(pod: &PodTemplateSpec) -> Vec<ServicePort> {
         let published = u16::try_from(port.host_port?)
             .ok()
             .filter(|number| *number > 0)?;
-        Some(ServicePort {
-            protocol: protocol(port.protocol.as_deref())?,
-            target: port.container_port.try_into().ok()?,
-            published: Some(published),
-            on_host: true,
-            loopback: port.host_ip.as_deref().is_some_and(is_loopback),
-            ..ServicePort::default()
-        })
+        Some(
+            ServicePort {
+                protocol: protocol(port.protocol.as_deref())?,
+                target: port.container_port.try_into().ok()?,
+                published: Some(published),
+                on_host: true,
+                ..ServicePort::default()
+            }
+            .on_address(
+                port.host_ip
+                    .as_deref()
+                    .and_then(|address| address.parse().ok()),
+            ),
+        )
     };
     ports.filter_map(port).collect()
 }
 
-fn is_loopback(address: &str) -> bool {
-    address.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-}
-
 /// The node ports of a Service.
 pub fn published_ports(service: &Object) -> Vec<ServicePort> {
-    let loopback = Vec::from_iter(LOOPBACK_PORTS.items(service));
+    let address = |name: &str| -> Option<IpAddr> {
+        PORT_ADDRESSES.into_iter().find_map(|(key, address)| {
+            key.items(service)
+                .any(|item| item == name)
+                .then_some(address)
+        })
+    };
     let ports = service.list(&["spec", "ports"]).iter();
     ports
         .filter_map(|port| {
             let published = port_number(&port["nodePort"]).filter(|number| *number > 0)?;
-            Some(ServicePort {
-                protocol: protocol(port["protocol"].as_str())?,
-                // A named `targetPort` can be resolved only from the pods, so fall back to `port`.
-                target: port_number(&port["targetPort"]).or_else(|| port_number(&port["port"]))?,
-                published: Some(published),
-                loopback: port["name"]
-                    .as_str()
-                    .is_some_and(|name| loopback.contains(&name)),
-                ..ServicePort::default()
-            })
+            Some(
+                ServicePort {
+                    protocol: protocol(port["protocol"].as_str())?,
+                    // A named `targetPort` can be resolved only from the pods, so fall back to `port`.
+                    target: port_number(&port["targetPort"])
+                        .or_else(|| port_number(&port["port"]))?,
+                    published: Some(published),
+                    ..ServicePort::default()
+                }
+                .on_address(port["name"].as_str().and_then(address)),
+            )
         })
         .collect()
 }

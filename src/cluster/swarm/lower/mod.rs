@@ -34,7 +34,7 @@ use serde_json::{Map, Value, json};
 
 use crate::identity::{Identity, short_name};
 use crate::keys::{
-    ALIASES, ID, INTERNAL_NETWORKS, ITERATION, LOOPBACK_PORTS, NAME, NETWORK_ALIASES, NETWORKS,
+    ALIASES, ID, INTERNAL_NETWORKS, ITERATION, NAME, NETWORK_ALIASES, NETWORKS, PORT_ADDRESSES,
     SERVICE,
 };
 use crate::lower::warnings::Warnings;
@@ -240,10 +240,12 @@ fn services(
         }
     }
     let mut objects = vec![headless];
-    if let Some((service_spec, loopback)) = ports::node_port_spec(spec, &identity.selector) {
+    if let Some((service_spec, limited)) = ports::node_port_spec(spec, &identity.selector) {
         let mut published = service(&ports::published_service_name(base_name), service_spec);
-        if !loopback.is_empty() {
-            LOOPBACK_PORTS.set(&mut published, &loopback);
+        for (key, address) in PORT_ADDRESSES {
+            if let Some(names) = limited.get(&address) {
+                key.set(&mut published, names);
+            }
         }
         objects.push(published);
     }

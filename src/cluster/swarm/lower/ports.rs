@@ -3,8 +3,8 @@
 //! As in Swarm, the service name resolves to its tasks on any port, through a headless Service. Published
 //! ports get a separate NodePort Service, which is reachable on every node.
 
-use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::ContainerPort;
 use orc_host::network::Protocol;
@@ -42,15 +42,16 @@ pub(super) fn container_ports(spec: &ServiceSpec, warnings: &mut Warnings) -> Ve
             ));
         }
         let host_port = port.published.filter(|_| port.on_host);
-        if !seen.insert((port.target, port.protocol, host_port, port.loopback)) {
+        if !seen.insert((port.target, port.protocol, host_port, port.address())) {
             continue;
         }
         ports.push(ContainerPort {
             container_port: port.target.into(),
             protocol: Some(protocol_name(port.protocol)),
             host_port: host_port.map(i32::from),
-            host_ip: (host_port.is_some() && port.loopback)
-                .then(|| Ipv4Addr::LOCALHOST.to_string()),
+            host_ip: host_port
+                .and(port.address())
+                .map(|address| address.to_string()),
             name: None,
         });
     }
@@ -62,23 +63,26 @@ pub(super) fn headless_spec(selector: &Labels) -> Value {
     json!({ "clusterIP": "None", "selector": selector })
 }
 
-/// Returns the `spec` of the NodePort Service and the names of its loopback-only ports, or `None` if there
-/// are no ingress ports.
+/// Returns the `spec` of the NodePort Service and the names of the ports that are limited to each address, or
+/// `None` if there are no ingress ports.
 pub(super) fn node_port_spec(
     spec: &ServiceSpec,
     selector: &Labels,
-) -> Option<(Value, Vec<String>)> {
-    let (mut taken, mut loopback) = (BTreeSet::new(), Vec::new());
+) -> Option<(Value, BTreeMap<IpAddr, Vec<String>>)> {
+    let (mut taken, mut limited) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
     let mut ports = Vec::new();
     for port in spec.ports.iter().filter(|port| !port.on_host) {
         let value = service_port(port, &mut taken);
-        if port.loopback {
-            loopback.extend(value["name"].as_str().map(str::to_owned));
+        if let Some(address) = port.address() {
+            limited
+                .entry(address)
+                .or_default()
+                .extend(value["name"].as_str().map(str::to_owned));
         }
         ports.push(value);
     }
     let value = json!({ "type": "NodePort", "selector": selector, "ports": ports });
-    (!ports.is_empty()).then_some((value, loopback))
+    (!ports.is_empty()).then_some((value, limited))
 }
 
 /// The Service's `port` is the target port, unless an earlier port has taken that number.

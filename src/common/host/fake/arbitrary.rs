@@ -16,8 +16,8 @@ use crate::exec::ExecSpec;
 use crate::image::Healthcheck;
 use crate::network::{EndpointSpec, Link, Port, PortBinding, Protocol};
 use crate::swarm::{
-    FailureAction, Hooks, Resolution, ServiceMode, ServicePort, ServiceSpec, Sidecar, SourceFile,
-    TaskSpec, UpdatePolicy,
+    FailureAction, Hooks, PortFamily, Resolution, ServiceMode, ServicePort, ServiceSpec, Sidecar,
+    SourceFile, TaskSpec, UpdatePolicy,
 };
 
 /// A service whose values are each well-formed, though not every combination could run.
@@ -42,6 +42,7 @@ pub fn service_spec(seed: u64) -> ServiceSpec {
             published: g.option(Generator::number),
             on_host: g.flag(),
             loopback: g.flag(),
+            family: g.option(|g| g.pick([PortFamily::Ipv4, PortFamily::Ipv6])),
         }),
         resolution: g.pick([Resolution::Vip, Resolution::Dnsrr]),
     }

@@ -202,6 +202,9 @@ pub struct ServicePort {
     /// Bind the node port to 127.0.0.1 only, for processes on the node itself.
     #[serde(default)]
     pub loopback: bool,
+    /// Whether the node also takes IPv6 clients on the node port, and proxies them to these endpoints.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub relays_ipv6: bool,
     /// The backends. If there are none, connections are rejected.
     pub endpoints: Vec<SocketAddrV4>,
     /// Whether a client keeps its endpoint.

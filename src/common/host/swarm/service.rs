@@ -1,7 +1,7 @@
 //! Services: their specs, modes, ports and update status.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use orc_base::Time;
@@ -192,6 +192,44 @@ pub struct ServicePort {
     /// equivalent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub loopback: bool,
+    /// Published on only one family, as with `0.0.0.0` or `[::]` in Compose.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub family: Option<PortFamily>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PortFamily {
+    Ipv4,
+    Ipv6,
+}
+
+impl ServicePort {
+    /// Limits the port to a host address. Any but a loopback or an unspecified one means all addresses.
+    #[must_use]
+    pub fn on_address(self, address: Option<IpAddr>) -> Self {
+        let family = address
+            .filter(IpAddr::is_unspecified)
+            .map(|address| match address {
+                IpAddr::V4(_) => PortFamily::Ipv4,
+                IpAddr::V6(_) => PortFamily::Ipv6,
+            });
+        Self {
+            loopback: address.is_some_and(|address| address.is_loopback()),
+            family,
+            ..self
+        }
+    }
+
+    /// The address that the port is limited to.
+    pub fn address(&self) -> Option<IpAddr> {
+        match self.family {
+            _ if self.loopback => Some(Ipv4Addr::LOCALHOST.into()),
+            Some(PortFamily::Ipv4) => Some(Ipv4Addr::UNSPECIFIED.into()),
+            Some(PortFamily::Ipv6) => Some(Ipv6Addr::UNSPECIFIED.into()),
+            None => None,
+        }
+    }
 }
 
 /// What a service's name resolves to.

@@ -371,8 +371,9 @@ pub(crate) fn port_to_wire(port: &ServicePort) -> wire::Port {
         target,
         published,
         on_host,
-        // Not in the Docker API; `service_update` preserves it.
+        // Not in the Docker API; `service_update` preserves them.
         loopback: _,
+        family: _,
     } = port;
     wire::Port {
         name: name.clone(),
@@ -413,6 +414,7 @@ fn port_from_wire(port: &wire::Port) -> Result<ServicePort> {
             }
         },
         loopback: false,
+        family: None,
     })
 }
 

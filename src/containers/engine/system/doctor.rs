@@ -53,6 +53,7 @@ pub(crate) async fn diagnose(core: &Core) -> Result<Vec<Check>> {
         network.firewall
     };
     checks.push(Check::new("host firewall", Status::Warning, firewall));
+    checks.push(Check::new("MTU", Status::Warning, network.mtu));
     checks.extend(
         network
             .traffic

@@ -65,6 +65,7 @@ fn cluster(pods: &str, endpoints: &[Ipv4Addr]) -> ClusterNetwork {
             protocol: Protocol::Tcp,
             node_port: Some(30_080),
             loopback: false,
+            relays_ipv6: false,
             endpoints: endpoints
                 .iter()
                 .map(|address| SocketAddrV4::new(*address, 8080))

@@ -454,6 +454,7 @@ mod tests {
             protocol: Protocol::Tcp,
             node_port: None,
             loopback: false,
+            relays_ipv6: false,
             endpoints: endpoints.iter().map(|e| e.parse().unwrap()).collect(),
             session_affinity: false,
             affinity_seconds: None,

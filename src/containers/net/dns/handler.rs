@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use crate::dns::answer::{Answer, Upstream};
 use crate::dns::forward::{Forwarder, UpstreamQuery};
-use crate::dns::zone::{Source, Zone};
+use crate::dns::zone::{Source, Zone, is_short_name};
 
 /// The largest UDP response that is not fragmented on common networks.
 const MAX_UDP_PAYLOAD: u16 = 1232;
@@ -143,6 +143,17 @@ impl Handler {
                 })
             }
         };
+        // systemd-resolved answers such a name with `SERVFAIL`, and a host that is offline not at all.
+        let is_failure = |reply: &Vec<u8>| {
+            Header::from_bytes(reply)
+                .is_ok_and(|header| header.metadata.response_code != ResponseCode::NoError)
+        };
+        if pending.target.is_none()
+            && is_short_name(question(request))
+            && response.as_ref().ok().is_none_or(is_failure)
+        {
+            return encode(request, ResponseCode::NXDomain, []);
+        }
         response.unwrap_or_else(|error| {
             tracing::debug!(%error, query = %question(request), "forward a DNS query");
             pending.servfail()

@@ -2,7 +2,7 @@
 //!
 //! A container can resolve the containers that it shares a network with, by name, short ID and network alias.
 //! The first of its networks that has the name answers. Link aliases are private to the linking container and
-//! take precedence over all other names. Container names are never forwarded upstream, and a container that
+//! take precedence over all other names. All other names are forwarded upstream, but a container that
 //! is only on internal networks gets no forwarding at all.
 
 use std::collections::hash_map::Entry;
@@ -272,9 +272,7 @@ impl Zone {
                 addresses.retain(|address| !self.hidden.contains(address));
                 Answer::from_addresses(&addresses, kind, rotation)
             }
-            // A single-label name is assumed to be a missing container. Forwarding it would be slow and would
-            // leak the project's names.
-            None if is_host_query(kind) && !name.contains('.') => Answer::NxDomain,
+            None if is_short_name(query) && !client.has_upstream() => Answer::NxDomain,
             None if name == queried_name => client.forward_or_refuse(),
             None if !is_host_query(kind) => Answer::NoData,
             None => Answer::ForwardAlias(name.to_owned(), client.upstream.clone()),
@@ -406,6 +404,12 @@ fn normalize(name: &str) -> String {
 /// top-level domain.
 fn is_host_query(kind: RecordType) -> bool {
     matches!(kind, RecordType::A | RecordType::AAAA | RecordType::ANY)
+}
+
+/// Whether it asks for the address of a name without a dot. That is a container that does not run, unless an
+/// upstream server knows it.
+pub(crate) fn is_short_name(query: &Query) -> bool {
+    is_host_query(query.query_type()) && query.name().num_labels() == 1
 }
 
 impl Client {
@@ -711,7 +715,7 @@ mod tests {
             .with_container("db", 4, &[1], &[]);
         assert_eq!(
             fixture.query("10.0.0.2", RecordType::A, "db"),
-            Answer::NxDomain
+            Answer::Forward(Upstream::Host)
         );
         assert_eq!(
             fixture.query("10.0.0.2", RecordType::A, "db.back"),
@@ -789,9 +793,11 @@ mod tests {
             .with_container("vault", 2, &[2], &[])
             .with_container("both", 3, &[0, 2], &[]);
         for kind in [RecordType::A, RecordType::AAAA] {
-            assert_eq!(fixture.query("10.0.0.2", kind, "gone"), Answer::NxDomain);
-            let answer = fixture.query("10.0.0.2", kind, "example.com");
-            assert_eq!(answer, Answer::Forward(Upstream::Host));
+            for name in ["nas", "example.com"] {
+                let answer = fixture.query("10.0.0.2", kind, name);
+                assert_eq!(answer, Answer::Forward(Upstream::Host));
+            }
+            assert_eq!(fixture.query("10.0.2.2", kind, "nas"), Answer::NxDomain);
         }
         // A DNSSEC query for a top-level domain is forwarded.
         assert_eq!(
@@ -883,8 +889,8 @@ mod tests {
             .with_links("app", &links);
         let query = |from: &str, name: &str| fixture.query(from, RecordType::A, name);
         assert_eq!(query("10.0.0.2", "base"), addresses(&["10.0.1.4"]));
-        assert_eq!(query("10.0.1.5", "base"), Answer::NxDomain);
-        assert_eq!(query("10.0.0.2", "base2"), Answer::NxDomain);
+        assert_eq!(query("10.0.1.5", "base"), Answer::Forward(Upstream::Host));
+        assert_eq!(query("10.0.0.2", "base2"), Answer::Forward(Upstream::Host));
         // A link alias takes precedence over a container name.
         assert_eq!(query("10.0.0.2", "web"), addresses(&["10.0.1.4"]));
         // A link can name its target by full ID.

@@ -15,8 +15,8 @@ use crate::doctor::trace::{TIMEOUT, query};
 use crate::firewall::Mode;
 use crate::firewall::forwarding::{IPV4, IPV6};
 use crate::firewall::reconcile::UpdateReport;
-use crate::kernel::netns;
-use crate::kernel::route::{self, Rtnetlink, VethPeer};
+use crate::kernel::route::{self, Link, Rtnetlink, VethPeer};
+use crate::kernel::{interfaces, netns};
 use crate::model::{
     AttachRequest, EndpointSpec, Ipv6Spec, Network, NetworkSpec, PortSpec, Protocol, Sandbox,
 };
@@ -37,6 +37,8 @@ pub type Finding = (String, Result<String>);
 pub struct Diagnosis {
     /// The host's firewalls, or why orc cannot update them.
     pub firewall: Result<String>,
+    /// Whether the networks' packets fit the interface of the default route.
+    pub mtu: Result<String>,
     /// A failure here affects real containers too.
     pub traffic: Vec<Finding>,
 }
@@ -55,6 +57,8 @@ impl Net {
         let mut report = self.firewall.run(|firewall| Ok(firewall.update())).await?;
         let networks = self.networks();
         let ipv6 = networks.iter().any(|network| network.ipv6.is_some());
+        let checked = networks.clone();
+        let mtu = self.worker.run(move |_| check_mtu(&checked)).await;
         let mut traffic = self
             .worker
             .run(move |_| Ok(check_host(&networks, ipv6)))
@@ -82,7 +86,11 @@ impl Net {
         let outcome = self.tear_down(&ids).await.and(probed);
         traffic.extend(outcome.unwrap_or_else(|error| vec![("test network".into(), Err(error))]));
         let firewall = Error::all(std::mem::take(&mut report.errors)).map(|()| report.names());
-        Ok(Diagnosis { firewall, traffic })
+        Ok(Diagnosis {
+            firewall,
+            mtu,
+            traffic,
+        })
     }
 
     async fn build_topology(&self, ids: &ResourceIds, ipv6: bool) -> Result<Topology> {
@@ -178,6 +186,27 @@ fn check_host(networks: &[Network], ipv6: bool) -> Vec<Finding> {
     findings
         .map(|(name, result)| (name.to_owned(), result.map(|()| String::new())))
         .into()
+}
+
+/// Larger packets depend on ICMP errors, which many networks drop: a connection then opens, and hangs.
+fn check_mtu(networks: &[Network]) -> Result<String> {
+    let Some(source) = interfaces::default_source_address() else {
+        return Ok(String::new());
+    };
+    let uplink = Rtnetlink::open()?.link_with_address(source)?;
+    let Some(Link { name, mtu, .. }) = uplink else {
+        return Ok(String::new());
+    };
+    let larger = networks
+        .iter()
+        .filter(|network| !network.internal && network.underlay.is_none() && network.mtu > mtu);
+    let larger = Vec::from_iter(larger.map(|network| network.name.as_str())).join(", ");
+    if larger.is_empty() {
+        return Ok(String::new());
+    }
+    Err(Error::conflict(format!(
+        "{name} has the MTU {mtu}, and these networks a larger one, so transfers may hang: {larger}; set `mtu` and `default-network-opts` in daemon.json, restart the daemon and recreate them"
+    )))
 }
 
 /// Checks that the host reaches `to` on the link that has `from`. Connecting a UDP socket sends nothing.

@@ -54,6 +54,7 @@ pub fn probe() -> Result<Vec<FeatureProbe>> {
             protocol: Protocol::Tcp,
             node_port: None,
             loopback: false,
+            relays_ipv6: false,
             endpoints: vec![SocketAddrV4::new(address, 80)],
             session_affinity: false,
             affinity_seconds: None,

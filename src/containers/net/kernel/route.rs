@@ -187,6 +187,15 @@ impl Rtnetlink {
     }
 
     /// Fails with `NotFound` if there is no such link.
+    pub(crate) fn link_with_address(&mut self, address: IpAddr) -> Result<Option<Link>> {
+        let owner = self
+            .addresses()?
+            .into_iter()
+            .find(|(_, other, _)| *other == address);
+        let mut links = self.links()?.into_iter();
+        Ok(owner.and_then(|(index, ..)| links.find(|link| link.index == index)))
+    }
+
     pub(crate) fn require_link(&mut self, name: &str) -> Result<Link> {
         self.link(name)?
             .ok_or_else(|| Error::not_found(format!("interface {name} not found")))
@@ -236,17 +245,13 @@ impl Rtnetlink {
 
     /// The marks of the rules that have the form of [`add_mark_rule`].
     pub(crate) fn mark_rules(&mut self) -> Result<Vec<u32>> {
-        const FRA_FWMARK: u16 = 10;
-        const FRA_TABLE: u16 = 15;
         let mut header = RuleHeader::default();
         header.family = AddressFamily::Inet;
         let items = self.dump(libc::RTM_GETRULE, &header)?;
-        let marks = items.iter().filter_map(|item| {
-            let number =
-                |kind| netlink::u32_at(netlink::attribute(item.get(RULE_HEADER_LEN..)?, kind)?, 0);
-            number(FRA_FWMARK).filter(|mark| number(FRA_TABLE) == Some(*mark))
-        });
-        Ok(marks.collect())
+        Ok(items
+            .iter()
+            .filter_map(|item| parse_mark_rule(item))
+            .collect())
     }
 
     fn permanent_neighbours(
@@ -283,6 +288,15 @@ fn find_attribute(bytes: &[u8], kind: u16) -> Option<NlaBuffer<'_>> {
     NlasIterator::new(bytes)
         .ok()?
         .find(|attribute| attribute.kind_bare() == kind)
+}
+
+/// The mark of a rule that selects the table with that number.
+pub(crate) fn parse_mark_rule(bytes: &[u8]) -> Option<u32> {
+    const FRA_FWMARK: u16 = 10;
+    const FRA_TABLE: u16 = 15;
+    let number =
+        |kind| netlink::u32_at(netlink::attribute(bytes.get(RULE_HEADER_LEN..)?, kind)?, 0);
+    number(FRA_FWMARK).filter(|mark| number(FRA_TABLE) == Some(*mark))
 }
 
 pub(crate) fn parse_link(bytes: &[u8]) -> Option<Link> {

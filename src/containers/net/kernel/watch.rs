@@ -1,4 +1,4 @@
-//! Watches netlink notifications for external changes to orc's firewall rules, and for deleted links.
+//! Watches netlink notifications for external changes to orc's firewall rules, and for deleted links and routing rules.
 //!
 //! The kernel reports every change, and for rules also the socket that made it. [`crate::net`] decides how to
 //! react.
@@ -15,6 +15,8 @@ use crate::kernel::route;
 const GROUP_NFTABLES: u32 = 1 << 6;
 /// `RTMGRP_LINK`
 const GROUP_LINK: u32 = 1;
+/// `RTMGRP_IPV4_RULE`
+const GROUP_ROUTING_RULE: u32 = 0x80;
 /// Marks the end of a transaction, and names no table.
 const NEW_GENERATION: u16 = SUBSYSTEM | 15;
 /// Later message types are about sets and objects, which tools such as fail2ban change all the time.
@@ -46,9 +48,10 @@ impl Watch {
             .context(|| "watch for firewall rule changes")
     }
 
-    /// Watches links. Must be called within a runtime.
+    /// Watches links and routing rules. Must be called within a runtime.
     pub(crate) fn links() -> Result<Self> {
-        Self::new(Socket::open(None, GROUP_LINK)?).context(|| "watch for interface changes")
+        Self::new(Socket::open(None, GROUP_LINK | GROUP_ROUTING_RULE)?)
+            .context(|| "watch for interface changes")
     }
 
     fn new(socket: Socket) -> Result<Self> {
@@ -88,13 +91,17 @@ impl Watch {
         .await
     }
 
-    /// Waits for link notifications and drains them. Only removals of links whose name `is_relevant` count.
+    /// Waits for link notifications and drains them. Only removals count: of a link whose name `is_relevant`,
+    /// and of a routing rule of the form that orc adds.
     pub(crate) async fn next_link_removal(
         &mut self,
         is_relevant: impl Fn(&str) -> bool,
     ) -> Result<WatchEvent> {
-        self.next_event(|message| removed_link(message).is_some_and(|name| is_relevant(&name)))
-            .await
+        self.next_event(|message| {
+            message.kind == libc::RTM_DELRULE && route::parse_mark_rule(message.payload).is_some()
+                || removed_link(message).is_some_and(|name| is_relevant(&name))
+        })
+        .await
     }
 
     async fn next_event(

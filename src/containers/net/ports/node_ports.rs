@@ -1,14 +1,14 @@
 //! Reserves the node ports of services, in the same way as the published ports of containers.
 //!
 //! DNAT rules would steal a port from a host process that listens on it, such as `sshd` on 22. So a port that
-//! is in use stays with its owner, and the service is reachable on it only through other nodes. Local clients
-//! that resolve `localhost` to `::1` are relayed by the daemon ([`crate::ports::relay`]).
+//! is in use stays with its owner, and the service is reachable on it only through other nodes. The daemon
+//! relays the IPv6 clients that the rules cannot serve ([`crate::ports::relay`]).
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use orc_base::{Error, Result};
-use orc_host::network::cluster::ServicePort;
+use orc_host::network::cluster::{NodePortClients, ServicePort};
 
 use crate::model::{Protocol, PublishedPort};
 use crate::ports::port::{self, Reservation};
@@ -16,21 +16,39 @@ use crate::ports::relay::Relays;
 
 #[derive(Default)]
 pub(crate) struct NodePorts {
-    /// Keyed by protocol, port, and whether it is bound on 127.0.0.1 only.
-    bound: BTreeMap<(Protocol, u16, bool), BoundPort>,
+    bound: BTreeMap<(Protocol, u16), BoundPort>,
     /// The cluster's own ports. No service gets them, even while nothing listens there.
     pub(crate) reserved: Vec<(Protocol, u16)>,
 }
 
 struct BoundPort {
     port: PublishedPort,
+    relayed_from: Ipv6Addr,
     _reservations: Vec<Reservation>,
-    _relays: Relays,
+    relays: Relays,
 }
 
 impl NodePorts {
     pub(crate) fn ports(&self) -> impl Iterator<Item = PublishedPort> {
         self.bound.values().map(|bound| bound.port)
+    }
+
+    /// Restricts the relays of the services that must know their clients. A new relay starts restricted.
+    pub(crate) fn restrict<'s>(
+        &self,
+        services: impl Iterator<Item = &'s ServicePort>,
+        is_isolated: impl Fn(Ipv4Addr) -> bool,
+    ) {
+        for service in services.filter(|service| service.relays_ipv6) {
+            let key = service.node_port.map(|port| (service.protocol, port));
+            if let Some(bound) = key.and_then(|key| self.bound.get(&key)) {
+                let mut endpoints = service.endpoints.iter();
+                bound.relays.restrict(
+                    service.clients == NodePortClients::Preserved
+                        || endpoints.any(|endpoint| is_isolated(*endpoint.ip())),
+                );
+            }
+        }
     }
 
     /// Binds exactly the node ports of `services`. A port that is in use is cleared from its service, and the
@@ -45,27 +63,37 @@ impl NodePorts {
             let Some(number) = service.node_port else {
                 continue;
             };
-            let key = (service.protocol, number, service.loopback);
+            let key = (service.protocol, number);
             // Both families of a service share the port.
             if self.bound.contains_key(&key) {
                 continue;
             }
+            let port = PublishedPort {
+                host_ip: if service.loopback {
+                    Ipv4Addr::LOCALHOST
+                } else {
+                    Ipv4Addr::UNSPECIFIED
+                }
+                .into(),
+                host_port: number,
+                container_port: service.port,
+                protocol: service.protocol,
+            };
+            let relayed_from = if service.relays_ipv6 {
+                Ipv6Addr::UNSPECIFIED
+            } else {
+                Ipv6Addr::LOCALHOST
+            };
             // An earlier binding of this port on other addresses would conflict.
-            drop(before.remove(&(service.protocol, number, !service.loopback)));
-            let bound = match before.remove(&key) {
-                _ if self.reserved.contains(&(service.protocol, number)) => Err(Error::conflict(
-                    format!("port {number} is reserved for the cluster"),
-                )),
+            let earlier = before.remove(&key).filter(|bound| {
+                (bound.port.host_ip, bound.relayed_from) == (port.host_ip, relayed_from)
+            });
+            let bound = match earlier {
+                _ if self.reserved.contains(&key) => Err(Error::conflict(format!(
+                    "port {number} is reserved for the cluster"
+                ))),
                 Some(bound) => Ok(bound),
-                None => bind_port(PublishedPort {
-                    host_ip: match service.loopback {
-                        true => Ipv4Addr::LOCALHOST.into(),
-                        false => Ipv4Addr::UNSPECIFIED.into(),
-                    },
-                    host_port: number,
-                    container_port: service.port,
-                    protocol: service.protocol,
-                }),
+                None => bind_port(port, relayed_from),
             };
             match bound {
                 Ok(bound) => drop(self.bound.insert(key, bound)),
@@ -79,21 +107,23 @@ impl NodePorts {
     }
 }
 
-/// Relayed clients are forwarded to 127.0.0.1, where the DNAT rules apply. `::1` is skipped if it is in use.
-fn bind_port(port: PublishedPort) -> Result<BoundPort> {
+/// Relayed clients are forwarded to 127.0.0.1, where the DNAT rules apply. IPv6 is skipped if the port is in use.
+fn bind_port(port: PublishedPort, relayed_from: Ipv6Addr) -> Result<BoundPort> {
     let port_on = |host_ip| PublishedPort {
         host_ip,
         container_port: port.host_port,
         ..port
     };
     let mut reservations = vec![port::reserve_exact(port_on(port.host_ip))?];
-    reservations.extend(port::reserve_exact(port_on(Ipv6Addr::LOCALHOST.into())));
+    reservations.extend(port::reserve_exact(port_on(relayed_from.into())));
     let (relays, unrelayed) = Relays::start(reservations)?;
+    relays.restrict(true);
     relays.set_targets(vec![Ipv4Addr::LOCALHOST.into()]);
     Ok(BoundPort {
         port,
+        relayed_from,
         _reservations: unrelayed,
-        _relays: relays,
+        relays,
     })
 }
 
@@ -118,6 +148,7 @@ mod tests {
                 protocol: Protocol::Tcp,
                 node_port: Some(port),
                 loopback: false,
+                relays_ipv6: false,
                 endpoints: vec![],
                 session_affinity: false,
                 affinity_seconds: None,

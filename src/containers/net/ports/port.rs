@@ -19,8 +19,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 use crate::model::{PortSpec, Protocol, PublishedPort};
 use crate::ports::port_owner;
 
-/// The most ports of one container that are also proxied on `[::1]`: each costs a second descriptor.
-const MAX_LOCALHOST_RELAYS: usize = 4096;
+/// The most ports of an IPv4-only container that are also proxied on `[::]`: each costs a second descriptor.
+const MAX_RELAYED_PORTS: usize = 4096;
 
 /// Published ports by number, each with its container. `None` is the container being attached.
 #[derive(Default)]
@@ -96,6 +96,8 @@ pub(crate) fn reserve_all(
             reserved.push(reservation);
         }
     }
+    let relayed = reserve_relayed(&reserved, &index);
+    reserved.extend(relayed);
     Ok(reserved)
 }
 
@@ -104,15 +106,11 @@ pub(crate) fn reserve_exact(port: PublishedPort) -> Result<Reservation> {
     bind(port).map_err(|errno| bind_error(errno, port))
 }
 
-/// Also reserves `[::1]` for each port that is published on all IPv4 addresses but not on IPv6, for clients
-/// that resolve `localhost` to IPv6. Ports that are in use are skipped.
-pub(crate) fn reserve_localhost(reserved: &[Reservation]) -> Vec<Reservation> {
-    let mut allocated = AllocatedPorts::default();
-    for reserved in reserved {
-        allocated.insert(None, reserved.port);
-    }
+/// As Docker does, also publishes on `[::]` each port without a host address, although the container has no
+/// IPv6 address. Ports that are in use there are skipped, and so are all on a host without IPv6.
+fn reserve_relayed(reserved: &[Reservation], allocated: &AllocatedPorts<'_>) -> Vec<Reservation> {
     // A large UDP range must not use up the limit at the expense of the TCP ports.
-    let fits = reserved.len() <= MAX_LOCALHOST_RELAYS;
+    let fits = reserved.len() <= MAX_RELAYED_PORTS;
     reserved
         .iter()
         .filter(|reserved| fits || reserved.port.protocol == Protocol::Tcp)
@@ -120,11 +118,11 @@ pub(crate) fn reserve_localhost(reserved: &[Reservation]) -> Vec<Reservation> {
             reserved.has_default_address && reserved.port.host_ip == Ipv4Addr::UNSPECIFIED
         })
         .map(|reserved| PublishedPort {
-            host_ip: Ipv6Addr::LOCALHOST.into(),
+            host_ip: Ipv6Addr::UNSPECIFIED.into(),
             ..reserved.port
         })
         .filter(|port| allocated.check(*port).is_ok())
-        .take(MAX_LOCALHOST_RELAYS)
+        .take(MAX_RELAYED_PORTS)
         .filter_map(|port| bind(port).ok())
         .collect()
 }
@@ -140,7 +138,7 @@ fn reserve(
     }
     let addresses = match spec.host_ip {
         None => defaults.host_addresses(),
-        Some(address) => vec![check_forwardable(address, spec, defaults)?],
+        Some(address) => vec![address],
     };
     let try_port = |host_port| reserve_at(spec, &addresses, host_port, allocated);
     let Some(range) = spec.host_port else {
@@ -201,29 +199,6 @@ fn reserve_at(
         reservations.push(reservation);
     }
     Ok(reservations)
-}
-
-/// Rejects an address from which neither NAT nor the relay can forward to the container.
-fn check_forwardable(
-    address: IpAddr,
-    spec: &PortSpec,
-    defaults: PublishDefaults,
-) -> Result<IpAddr> {
-    if address.is_ipv4() || spec.protocol == Protocol::Tcp {
-        return Ok(address);
-    }
-    let port = format!(
-        "port {}/udp cannot be published on [{address}]",
-        spec.container_port
-    );
-    // The UDP relay must reply from the address that the client used, which it knows only if it is bound to a
-    // specific one.
-    match defaults.ipv6 || !address.is_unspecified() {
-        true => Ok(address),
-        false => Err(Error::unsupported(format!(
-            "{port}: the container is not connected to an IPv6 network; create one with `enable_ipv6`, or publish on a specific host address"
-        ))),
-    }
 }
 
 fn bind_error(errno: Errno, port: PublishedPort) -> Error {
@@ -427,7 +402,6 @@ mod tests {
                 kind(spec("203.0.113.9", None, Protocol::Tcp)),
                 Kind::Invalid
             );
-            assert_eq!(kind(spec("::", None, Protocol::Udp)), Kind::Unsupported);
             assert_eq!(kind(spec("fd00::9", None, Protocol::Tcp)), Kind::Invalid);
             let mut zero = spec("127.0.0.1", None, Protocol::Tcp);
             zero.container_port = 0;
@@ -448,24 +422,22 @@ mod tests {
                 port_names(&reserved),
                 ["5000/tcp on 0.0.0.0", "5000/tcp on ::"]
             );
-            assert!(reserve_localhost(&reserved).is_empty());
             drop(reserved);
             // An ephemeral port is the same in both families.
             let reserved = super::reserve_all(&[default_spec(None)], DUAL_STACK, &[]).unwrap();
             assert_eq!(reserved[0].port.host_port, reserved[1].port.host_port);
             drop(reserved);
-            // Without IPv6, `[::1]` is reserved for `localhost` clients.
+            // The same holds for a container without IPv6, unless the port has an address.
             let specs = [
                 default_spec(Some(5000)),
                 spec("0.0.0.0", Some(5001), Protocol::Tcp),
+                default_spec(Some(5002)),
+                spec("::", Some(5002), Protocol::Tcp),
             ];
-            let reserved = super::reserve_all(&specs, IPV4_ONLY, &[]).unwrap();
-            let localhost = reserve_localhost(&reserved);
-            assert_eq!(port_names(&localhost), ["5000/tcp on ::1"]);
-            // A port that is in use is skipped. The daemon listens on such sockets immediately, as here.
-            rustix::net::listen(&localhost[0].socket, 1).unwrap();
-            assert!(reserve_localhost(&reserved).is_empty());
-            drop((reserved, localhost));
+            assert_eq!(
+                port_names(&super::reserve_all(&specs, IPV4_ONLY, &[]).unwrap()).join(", "),
+                "5000/tcp on 0.0.0.0, 5001/tcp on 0.0.0.0, 5002/tcp on 0.0.0.0, 5002/tcp on ::, 5000/tcp on ::"
+            );
             // A port that is in use only on IPv6 conflicts with dual-stack publishing.
             let foreign = reserve_all(&[spec("::", Some(5000), Protocol::Tcp)], &[]).unwrap();
             rustix::net::listen(&foreign[0].socket, 1).unwrap();

@@ -2,9 +2,9 @@
 //!
 //! The kernel never routes `::1` off the loopback, and no rule can translate IPv6 to IPv4. So the daemon
 //! serves two kinds of clients itself, on the socket that reserves the port ([`crate::ports::port`]): local
-//! clients that resolve `localhost` to `::1`, as most do first, and clients of a port published on an IPv6
-//! address for an IPv4-only container. The container sees its network's gateway as the source. While no
-//! daemon is running, `::1` clients are refused and fall back to 127.0.0.1.
+//! clients that resolve `localhost` to `::1`, as most do first, and the IPv6 clients of an IPv4-only
+//! container. The container sees its network's gateway as the source. While no daemon is running, they are
+//! refused, and most fall back to IPv4.
 //!
 //! A rootless daemon has no rules in the host's network namespace, so it relays all ports.
 //!
@@ -14,6 +14,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -32,21 +33,13 @@ use crate::ports::relay::targets::Targets;
 
 mod closable;
 mod datagrams;
+mod packet_info;
 mod targets;
 
-const BACKLOG: u16 = 128;
+const BACKLOG: i32 = 2048;
 /// Per container.
-const MAX_CONNECTIONS: u16 = 512;
+const MAX_CONNECTIONS: usize = 8192;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A rootless daemon relays all traffic of its ports, so its limits are higher.
-fn scale_limit(limit: u16) -> u16 {
-    if orc_base::bridge_net::is_separate() {
-        limit * 16
-    } else {
-        limit
-    }
-}
 /// The delay after an error that is likely to persist, such as too many open files.
 const ERROR_DELAY: Duration = Duration::from_millis(50);
 
@@ -67,7 +60,7 @@ impl Relays {
             targets: Arc::default(),
             sockets: Vec::new(),
             tasks: Tasks::default(),
-            slots: Arc::new(Semaphore::new(scale_limit(MAX_CONNECTIONS).into())),
+            slots: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
         };
         let mut unrelayed = Vec::with_capacity(reservations.len());
         for reservation in reservations {
@@ -107,6 +100,14 @@ impl Relays {
     pub(crate) fn set_targets(&self, targets: Vec<IpAddr>) {
         self.targets.set(targets);
     }
+
+    /// Refuses the IPv6 clients of other hosts. The target would take them for this host, which is wrong if a
+    /// network policy protects it, or if it has asked for its clients' addresses.
+    pub(crate) fn restrict(&self, is_restricted: bool) {
+        self.targets
+            .is_restricted
+            .store(is_restricted, Ordering::Relaxed);
+    }
 }
 
 impl Drop for Relays {
@@ -120,11 +121,13 @@ impl Drop for Relays {
 fn into_udp_socket(socket: OwnedFd) -> Result<UdpSocket> {
     let socket = std::net::UdpSocket::from(socket);
     socket.set_nonblocking(true)?;
-    Ok(UdpSocket::from_std(socket)?)
+    let socket = UdpSocket::from_std(socket)?;
+    packet_info::enable(&socket)?;
+    Ok(socket)
 }
 
 fn listen(socket: OwnedFd) -> Result<TcpListener> {
-    rustix::net::listen(&socket, scale_limit(BACKLOG).into())?;
+    rustix::net::listen(&socket, BACKLOG)?;
     let listener = std::net::TcpListener::from(socket);
     listener.set_nonblocking(true)?;
     Ok(TcpListener::from_std(listener)?)
@@ -146,7 +149,14 @@ async fn serve(
         match duty.attempt(next).await {
             Some(None) => return,
             Some(Some(client)) => {
-                let targets = targets.list();
+                let is_served = client
+                    .peer_addr()
+                    .is_ok_and(|peer| targets.serves(peer.ip()));
+                let targets = if is_served {
+                    targets.list()
+                } else {
+                    Vec::new()
+                };
                 connections.spawn(async move {
                     proxy_connection(client, targets, port).await;
                     drop(slot);
@@ -177,6 +187,8 @@ async fn proxy_connection(mut client: TcpStream, targets: Vec<IpAddr>, port: u16
         return;
     };
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
+    // A client that vanishes must not hold its slot for ever.
+    let _ = rustix::net::sockopt::set_socket_keepalive(&client, true);
     if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut server).await {
         tracing::debug!(%error, port, "proxy a TCP connection");
     }

@@ -160,7 +160,7 @@ impl Runner {
         mut ipv4: Vec<ServicePort>,
         mut ipv6: Vec<ServicePort>,
     ) -> Result<Vec<Error>> {
-        // The daemon relays `::1` to 127.0.0.1.
+        // The daemon relays their IPv6 clients to 127.0.0.1.
         for service in ipv6.iter_mut().filter(|service| service.loopback) {
             service.node_port = None;
         }
@@ -173,9 +173,11 @@ impl Runner {
             families: [ipv4, ipv6],
         });
         if self.services.as_ref() == Some(&services) {
+            self.restrict_relays();
             return Ok(errors);
         }
         let before = self.services.replace(services.clone());
+        self.restrict_relays();
         self.set_service_rules()
             .inspect_err(|_| self.services.clone_from(&before))?;
         self.sync_published_targets()?;
@@ -280,7 +282,9 @@ impl Runner {
             .iter()
             .flat_map(|targets| &targets.families)
             .flatten();
-        for service in services.filter(|entry| entry.node_port.is_some() && !entry.loopback) {
+        for service in services
+            .filter(|entry| entry.node_port.is_some() && (!entry.loopback || entry.relays_ipv6))
+        {
             let endpoints = service.endpoints.iter();
             targets.extend(endpoints.map(|entry| (*entry.ip(), service.protocol, entry.port())));
         }
@@ -326,6 +330,7 @@ impl Runner {
             );
         }
         let before = self.policies.replace(pods);
+        self.restrict_relays();
         self.set_policy_rules()
             .inspect_err(|_| self.policies = before)
     }

@@ -41,6 +41,10 @@ impl Runner {
         if before == after {
             return Ok(());
         }
+        let mut ports = after.families.iter().flatten();
+        if ports.any(|port| port.relays_ipv6) {
+            self.restrict_relays();
+        }
         let table = services::table_name(&self.settings.table);
         let render =
             |runner: &Self, ipv6| [&before, &after].map(|part| runner.service_rules(part, ipv6));

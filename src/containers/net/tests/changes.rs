@@ -92,6 +92,7 @@ fn service(number: u8, port: u16, endpoints: &[u8]) -> ServicePort {
         protocol: Protocol::Tcp,
         node_port: (port == 80).then_some(30000 + u16::from(number)),
         loopback: false,
+        relays_ipv6: false,
         endpoints: Vec::from_iter(
             endpoints
                 .iter()

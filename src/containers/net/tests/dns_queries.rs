@@ -294,11 +294,11 @@ fn external_names_are_forwarded() {
             RecordType::A,
         );
         assert_eq!(response_code(&answer), ResponseCode::Refused);
-        // The name of a missing container is not forwarded.
-        let before = upstream_queries.load(Ordering::SeqCst);
-        let answer = query_udp(namespace, EMBEDDED_DNS_ADDRESS, "gone", RecordType::A);
+        // A name without a dot is forwarded too. If the server fails, it is taken for a missing container.
+        let answer = query_udp(namespace, EMBEDDED_DNS_ADDRESS, "nas", RecordType::A);
+        assert_eq!(addresses(&answer), [Ipv4Addr::new(198, 51, 100, 7)]);
+        let answer = query_udp(namespace, EMBEDDED_DNS_ADDRESS, "refused", RecordType::A);
         assert_eq!(response_code(&answer), ResponseCode::NXDomain);
-        assert_eq!(upstream_queries.load(Ordering::SeqCst), before);
     });
 }
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use orc_base::{Kind, Result};
+use orc_base::Result;
 
 use super::harness::{
     HOST6, NEIGHBOUR6, TestEnv, in_namespace, is_unreachable, round_trip, tcp_request, udp_request,
@@ -232,7 +232,7 @@ fn published_port_is_dual_stack() {
 }
 
 #[test]
-fn ipv6_localhost_is_relayed_to_ipv4_only_containers() {
+fn ipv6_clients_are_relayed_to_ipv4_only_containers() {
     with_test_env(|env| {
         let neighbour = env.neighbour();
         let front = env.network("front");
@@ -240,6 +240,8 @@ fn ipv6_localhost_is_relayed_to_ipv4_only_containers() {
         ports.extend(tcp_and_udp(Some(Ipv4Addr::LOCALHOST.into()), 5001));
         ports.extend(tcp_and_udp(Some(LOOPBACK6.into()), 5002));
         ports.extend(tcp_and_udp(Some(HOST6.into()), 5003));
+        ports.extend(tcp_and_udp(Some(Ipv6Addr::UNSPECIFIED.into()), 5004));
+        ports.extend(tcp_and_udp(Some(Ipv4Addr::UNSPECIFIED.into()), 5005));
         let web = env.container_with_ports("web", &[&front], ports.clone());
         let host = env.host_namespace();
         // While the container is not listening, clients are disconnected immediately.
@@ -259,10 +261,19 @@ fn ipv6_localhost_is_relayed_to_ipv4_only_containers() {
         // A port published on 127.0.0.1 is not relayed on `::1`.
         assert!(is_unreachable(&host, LOOPBACK6, 5001));
         // Ports on `::1` are unreachable from other hosts.
-        assert!(is_unreachable(&neighbour, HOST6, 5000));
         assert!(is_unreachable(&neighbour, HOST6, 5002));
-        assert!(tcp_request(&neighbour, HOST6, 5003).starts_with("web"));
-        assert!(udp_request(&neighbour, HOST6, 5003).starts_with("web"));
+        // The host has two addresses, and a UDP reply must come from the one that the client has used.
+        let second = Ipv6Addr::from_bits(HOST6.to_bits() + 0x100);
+        let mut routes = Rtnetlink::open().unwrap();
+        let wire = routes.require_link("wire0").unwrap().index;
+        routes
+            .apply(vec![route::add_address(wire, second, 64)])
+            .unwrap();
+        for (address, port) in [(HOST6, 5000), (second, 5000), (HOST6, 5003), (second, 5004)] {
+            assert!(tcp_request(&neighbour, address, port).starts_with("web"));
+            assert!(udp_request(&neighbour, address, port).starts_with("web"));
+        }
+        assert!(is_unreachable(&neighbour, HOST6, 5005));
         // The relays work again after a daemon restart.
         let (networks, sandboxes) = (env.net.networks(), env.net.sandboxes());
         env.restart();
@@ -272,22 +283,16 @@ fn ipv6_localhost_is_relayed_to_ipv4_only_containers() {
         // After a detach, the ports are free immediately.
         env.run(env.net.detach(&web.container)).unwrap();
         env.container_with_ports("next", &[&front], ports);
-        // UDP on `::` is rejected, because the relay could reply from the wrong source address.
-        let mut request = env.request("udp", &[&front]);
-        request.ports = tcp_and_udp(Some(Ipv6Addr::UNSPECIFIED.into()), 5009);
-        let error = env.run(env.net.attach(request)).unwrap_err();
-        assert_eq!(error.kind(), Kind::Unsupported, "{error}");
     });
 }
 
 #[test]
-fn excess_tcp_clients_wait_in_the_backlog() {
+fn idle_tcp_clients_do_not_keep_others_out() {
     with_test_env(|env| {
         let front = env.network("front");
         let web = env.container_with_ports("web", &[&front], only_tcp(None, 5000));
         env.serve(&web.namespace, "web", 80);
         let host = env.host_namespace();
-        // More open connections than the relay's limit: the last ones wait in the backlog.
         let connections: Vec<_> = in_namespace(&host, || {
             Ok((0..600)
                 .map_while(|_| std::net::TcpStream::connect((LOOPBACK6, 5000)).ok())
@@ -295,7 +300,6 @@ fn excess_tcp_clients_wait_in_the_backlog() {
         })
         .unwrap();
         assert_eq!(connections.len(), 600);
-        drop(connections);
         assert!(tcp_request(&host, LOOPBACK6, 5000).starts_with("web"));
     });
 }

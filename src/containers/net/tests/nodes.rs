@@ -6,17 +6,18 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use orc_host::network::cluster::{NodePortClients, POD_NETWORK, ServicePort};
+use orc_host::network::policy::PodPolicy;
 
 use super::harness::{
-    HOST, NEIGHBOUR, TestEnv, in_namespace, is_unreachable, round_trip, tcp_request, udp_request,
-    wait_until, with_test_env,
+    HOST, HOST6, NEIGHBOUR, TestEnv, in_namespace, is_unreachable, round_trip, tcp_request,
+    udp_request, wait_until, with_test_env,
 };
 use crate::cluster::overlay::{Overlay, Peer, Transport, VXLAN_OVERHEAD};
 use crate::cluster::segments::Segment;
 use crate::cluster::services;
 use crate::kernel::route::{self, Rtnetlink};
 use crate::kernel::{netns, nft};
-use crate::model::{Network, Protocol, Sandbox};
+use crate::model::{Network, PortRange, PortSpec, Protocol, Sandbox};
 
 const CLUSTER_IP: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 7);
 
@@ -31,6 +32,7 @@ fn service(protocol: Protocol, endpoints: &[&Sandbox]) -> ServicePort {
         protocol,
         node_port: Some(30080),
         loopback: false,
+        relays_ipv6: false,
         endpoints: endpoints.iter().map(|sandbox| endpoint(sandbox)).collect(),
         session_affinity: false,
         affinity_seconds: None,
@@ -238,6 +240,57 @@ fn pod_network(env: &TestEnv, number: u8) -> Network {
         spec.subnet = Some(format!("10.1.{number}.0/24").parse().unwrap());
         spec.mtu = Some(1500 - VXLAN_OVERHEAD);
     })
+}
+
+#[test]
+fn ipv6_clients_are_relayed_unless_their_address_matters() {
+    with_test_env(|env| {
+        let (neighbour, host) = (env.neighbour(), env.host_namespace());
+        let host_port = PortSpec {
+            host_ip: None,
+            host_port: Some(PortRange::single(5000).unwrap()),
+            container_port: 80,
+            protocol: Protocol::Tcp,
+        };
+        let web = env.container_with_ports("web", &[&pod_network(env, 1)], vec![host_port]);
+        env.serve(&web.namespace, "web", 80);
+        let publish = |relays_ipv6, clients| {
+            let port = |protocol| ServicePort {
+                relays_ipv6,
+                clients,
+                ..service(protocol, &[&web])
+            };
+            set_services(env, vec![port(Protocol::Tcp), port(Protocol::Udp)]);
+        };
+        let set_ingress = |ingress| {
+            let policy = PodPolicy {
+                ingress,
+                egress: None,
+            };
+            env.run(
+                env.net
+                    .set_policies([(web.endpoints[0].address, policy)].into()),
+            )
+            .unwrap();
+        };
+        let served = || [30080, 5000].map(|port| !is_unreachable(&neighbour, HOST6, port));
+        publish(true, NodePortClients::Any);
+        assert_eq!(served(), [false, false], "the policies are not known yet");
+        set_ingress(None);
+        assert_eq!(served(), [true, true]);
+        assert!(udp_request(&neighbour, HOST6, 30080).starts_with("web"));
+        set_ingress(Some(Vec::new()));
+        assert_eq!(served(), [false, false]);
+        assert!(tcp_request(&host, std::net::Ipv6Addr::LOCALHOST, 30080).starts_with("web"));
+        set_ingress(None);
+        for (relays_ipv6, clients) in [
+            (true, NodePortClients::Preserved),
+            (false, NodePortClients::Any),
+        ] {
+            publish(relays_ipv6, clients);
+            assert_eq!(served(), [false, true]);
+        }
+    });
 }
 
 /// Runs `test` on two simulated hosts on one LAN, as nodes 1 and 2.

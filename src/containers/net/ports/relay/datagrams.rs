@@ -9,23 +9,24 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::Poll;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::net::{SendFlags, SocketType};
-use tokio::io::ReadBuf;
+use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
 use crate::ports::relay::closable::Closable;
+use crate::ports::relay::packet_info::{self, Flow};
 use crate::ports::relay::targets::Targets;
 
 const MAX_DATAGRAM_BYTES: usize = 64 << 10;
 /// Per port.
-const MAX_SESSIONS: usize = 512;
+const MAX_SESSIONS: usize = 4096;
 /// The default of `net.netfilter.nf_conntrack_udp_timeout_stream`.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The delay after an error that is likely to persist, such as low memory.
@@ -79,26 +80,26 @@ struct Relay {
 
 impl Relay {
     /// Returns the length and sender of the next datagram, or `None` once the listener is closed.
-    async fn receive(&self, buffer: &mut [u8]) -> Option<std::io::Result<(usize, SocketAddr)>> {
+    async fn receive(&self, buffer: &mut [u8]) -> Option<std::io::Result<(usize, Flow)>> {
         std::future::poll_fn(|context| {
             let listener = self.listener.lock();
             let Some(socket) = &*listener else {
                 return Poll::Ready(None);
             };
-            let mut buffer = ReadBuf::new(buffer);
-            let received = socket.poll_recv_from(context, &mut buffer);
-            received.map(|received| Some(received.map(|client| (buffer.filled().len(), client))))
+            loop {
+                let received = ready!(socket.poll_recv_ready(context)).and_then(|()| {
+                    socket.try_io(Interest::READABLE, || packet_info::receive(socket, buffer))
+                });
+                if !matches!(&received, Err(error) if error.kind() == ErrorKind::WouldBlock) {
+                    return Poll::Ready(Some(received));
+                }
+            }
         })
         .await
     }
 
     /// Relays replies to one client until the session has been idle for too long.
-    async fn relay_replies(
-        &self,
-        socket: &UdpSocket,
-        client: SocketAddr,
-        last_activity: &LastActivity,
-    ) {
+    async fn relay_replies(&self, socket: &UdpSocket, client: Flow, last_activity: &LastActivity) {
         loop {
             match timeout_at(last_activity.time() + IDLE_TIMEOUT, socket.readable()).await {
                 Ok(Ok(())) => self.relay_reply(socket, client, last_activity),
@@ -109,13 +110,13 @@ impl Relay {
         }
     }
 
-    fn relay_reply(&self, socket: &UdpSocket, client: SocketAddr, last_activity: &LastActivity) {
+    fn relay_reply(&self, socket: &UdpSocket, client: Flow, last_activity: &LastActivity) {
         let mut buffer = self.scratch.lock();
         match socket.try_recv(&mut buffer) {
             Ok(length) => {
                 last_activity.touch();
                 if let Some(listener) = &*self.listener.lock() {
-                    let _ = rustix::net::sendto(listener, &buffer[..length], SEND_FLAGS, &client);
+                    let _ = packet_info::reply(listener, &buffer[..length], client);
                 }
             }
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => self.try_next_target(),
@@ -159,13 +160,16 @@ struct Sessions {
     relay: Arc<Relay>,
     targets: Arc<Targets>,
     port: u16,
-    by_client: HashMap<SocketAddr, Session>,
-    tasks: JoinSet<(SocketAddr, u64)>,
+    by_client: HashMap<Flow, Session>,
+    tasks: JoinSet<(Flow, u64)>,
     last_id: u64,
 }
 
 impl Sessions {
-    fn forward(&mut self, datagram: &[u8], client: SocketAddr) {
+    fn forward(&mut self, datagram: &[u8], client: Flow) {
+        if !self.targets.serves(client.address.ip()) {
+            return;
+        }
         // A container may listen on only some of its addresses, so try each.
         for _ in 0..self.targets.list().len() {
             let Some(target) = self.target() else { return };
@@ -194,11 +198,7 @@ impl Sessions {
     }
 
     /// The client's session. It is replaced if it has another target.
-    fn get_or_start(
-        &mut self,
-        client: SocketAddr,
-        target: SocketAddr,
-    ) -> std::io::Result<&Session> {
+    fn get_or_start(&mut self, client: Flow, target: SocketAddr) -> std::io::Result<&Session> {
         if self
             .by_client
             .get(&client)
@@ -212,7 +212,7 @@ impl Sessions {
         Ok(&self.by_client[&client])
     }
 
-    fn start(&mut self, client: SocketAddr, target: SocketAddr) -> std::io::Result<Session> {
+    fn start(&mut self, client: Flow, target: SocketAddr) -> std::io::Result<Session> {
         let socket = Arc::new(connect_socket(target)?);
         let last_activity = Arc::new(LastActivity::now());
         self.last_id += 1;
@@ -245,13 +245,13 @@ impl Sessions {
         }
     }
 
-    fn abort_session(&mut self, client: SocketAddr) {
+    fn abort_session(&mut self, client: Flow) {
         if let Some(session) = self.by_client.remove(&client) {
             session.task.abort();
         }
     }
 
-    fn remove_finished(&mut self, client: SocketAddr, id: u64) {
+    fn remove_finished(&mut self, client: Flow, id: u64) {
         // The client may have started another session meanwhile.
         if self
             .by_client
