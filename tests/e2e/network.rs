@@ -494,7 +494,7 @@ networks:
 }
 
 #[test]
-fn published_ports_work_on_ipv6_loopback() {
+fn published_ports_serve_ipv6_without_an_ipv6_network() {
     let lab = Lab::with_busybox("local6");
     let neighbour = Neighbour::join(&lab);
     lab.orc_line(&format!(
@@ -503,7 +503,10 @@ fn published_ports_work_on_ipv6_loopback() {
     .ok();
     wait_for_http(&lab, "http://127.0.0.1:8080/");
     assert_eq!(lab.http("http://[::1]:8080/").ok(), PAGE);
-    assert_eq!(neighbour.get("http://[2001:db8::1]:8080/"), None);
+    assert_eq!(
+        neighbour.get("http://[2001:db8::1]:8080/").as_deref(),
+        Some(PAGE)
+    );
     // Also after a daemon restart.
     let daemon = lab.daemon_pid();
     lab.exec(["kill", "-9", &daemon.to_string()]).ok();

@@ -80,6 +80,8 @@ pub(crate) enum Step {
     },
     Dev,
     Mknod(Device),
+    /// Mount a device outside `/dev`, so that no layer or volume keeps its node.
+    MountDevice(Device),
     Symlink {
         name: &'static str,
         target: &'static str,
@@ -176,7 +178,7 @@ pub(crate) fn plan(spec: &ContainerSpec) -> Result<Vec<Step>> {
     steps.push(Step::Sys {
         readonly: !spec.privileged,
     });
-    plan_devices(spec, &mut steps);
+    let outside_dev = plan_devices(spec, &mut steps);
     steps.extend([Step::EnterCgroups, Step::AllowDevices]);
     steps.push(Step::Cgroups {
         own: spec.namespaces.cgroup != Namespace::Host,
@@ -185,6 +187,7 @@ pub(crate) fn plan(spec: &ContainerSpec) -> Result<Vec<Step>> {
     });
     steps.extend(shows_limits.then_some(Step::MountProcLimits));
     plan_mounts(&spec.mounts, &mut steps);
+    steps.extend(outside_dev);
     if spec.stdio.terminal {
         steps.push(Step::Console {
             size: spec.stdio.size,
@@ -318,7 +321,8 @@ fn plan_images_and_copies(mounts: &[Mount], steps: &mut Vec<Step>) {
     }
 }
 
-fn plan_devices(spec: &ContainerSpec, steps: &mut Vec<Step>) {
+/// Returns the steps for the devices outside `/dev`, which a mount could cover.
+fn plan_devices(spec: &ContainerSpec, steps: &mut Vec<Step>) -> Vec<Step> {
     steps.push(Step::Dev);
     let defaults = DEFAULT_DEVICES.map(|(path, major, minor)| Device {
         path: path.into(),
@@ -334,7 +338,12 @@ fn plan_devices(spec: &ContainerSpec, steps: &mut Vec<Step>) {
     let mut paths = HashSet::new();
     let mut devices = Vec::from_iter(defaults.iter().chain(&spec.devices).rev());
     devices.retain(|device| paths.insert(&device.path));
-    steps.extend(devices.into_iter().rev().cloned().map(Step::Mknod));
+    let (inside, outside): (Vec<_>, Vec<_>) = devices
+        .into_iter()
+        .rev()
+        .cloned()
+        .partition(|device| device.path.starts_with("/dev/"));
+    steps.extend(inside.into_iter().map(Step::Mknod));
     for (name, target) in DEV_SYMLINKS {
         steps.push(Step::Symlink { name, target });
     }
@@ -346,6 +355,7 @@ fn plan_devices(spec: &ContainerSpec, steps: &mut Vec<Step>) {
         });
     }
     steps.push(Step::Mqueue);
+    outside.into_iter().map(Step::MountDevice).collect()
 }
 
 /// Mounts shallower targets first, so that none covers another. Targets of equal depth keep their order.
@@ -472,7 +482,7 @@ impl fmt::Display for Step {
             Self::Sysctl { path, value } => write!(f, "set sysctl {} to `{value}`", path.display()),
             Self::Sys { readonly } => write!(f, "mount sysfs on /sys ({})", access(readonly)),
             Self::Dev => f.write_str("mount tmpfs on /dev"),
-            Self::Mknod(device) => {
+            Self::Mknod(device) | Self::MountDevice(device) => {
                 let kind = match device.kind {
                     DeviceKind::Char => 'c',
                     DeviceKind::Block => 'b',

@@ -260,12 +260,9 @@ fn check_security(spec: &ContainerSpec, warnings: &mut Vec<String>) -> Result<()
             .permissions
             .bytes()
             .all(|byte| b"rwm".contains(&byte));
-        if !is_valid_access
-            || !device.source.starts_with('/')
-            || !device.target.starts_with("/dev/")
-        {
+        if !is_valid_access || !device.source.starts_with('/') || !device.target.starts_with('/') {
             return Err(Error::invalid(format!(
-                "invalid device {}:{}:{}: use absolute paths, a target under /dev, and permissions from `rwm`",
+                "invalid device {}:{}:{}: use absolute paths, and permissions from `rwm`",
                 device.source.escape_default(),
                 device.target.escape_default(),
                 device.permissions.escape_default()
@@ -635,7 +632,7 @@ mod tests {
                 validation_error(|spec| {
                     spec.devices = vec![Device {
                         source: "/dev/null".into(),
-                        target: "/etc/passwd".into(),
+                        target: "null".into(),
                         permissions: "rwm".into(),
                     }];
                 }),

@@ -158,6 +158,7 @@ impl Builder {
             }
             Step::Dev => self.mount_dev(context.owner),
             Step::Mknod(device) => self.create_device(device, context.owner.userns),
+            Step::MountDevice(device) => self.mount_device(device, context.owner.userns),
             Step::Symlink { name, target } => {
                 Ok(rustix::fs::symlinkat(*target, self.dev_root()?, *name)?)
             }
@@ -405,6 +406,33 @@ impl Builder {
             rustix::fs::chownat(&parent, name, Some(uid), Some(gid), flags)?;
         }
         Ok(())
+    }
+
+    fn mount_device(&self, device: &Device, userns: &UserNs<'_>) -> Result<()> {
+        const SCRATCH: &str = ".device";
+        let dev = self.dev_root()?;
+        let path = format!("/dev/{SCRATCH}");
+        self.create_device(
+            &Device {
+                path,
+                ..device.clone()
+            },
+            userns,
+        )?;
+        let node = dev.open_at(SCRATCH, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty())?;
+        let mount_point =
+            target::ensure_mount_point(self.root()?, device.path.as_ref(), FileKind::File)?;
+        attach(&clone_mount(node.as_fd(), false)?, &mount_point)?;
+        if orc_linux::userns::in_user_namespace() {
+            // There, the node is itself a mount.
+            rustix::process::fchdir(dev)?;
+            rustix::mount::unmount(SCRATCH, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
+        }
+        Ok(rustix::fs::unlinkat(
+            dev,
+            SCRATCH,
+            rustix::fs::AtFlags::empty(),
+        )?)
     }
 
     fn dev_directory(&self, name: &str) -> Result<OwnedFd> {

@@ -173,13 +173,11 @@ fn mount(mount: &Mount) -> Result<()> {
 
 fn device(device: &Device) -> Result<()> {
     container_path("device", &device.path)?;
-    let relative = device.path.strip_prefix("/dev/");
-    let is_valid = relative.is_some_and(|rest| {
-        !rest.is_empty() && rest.split('/').all(|part| !matches!(part, "" | "." | ".."))
-    });
+    let mut parts = device.path.split('/').skip(1);
+    let is_valid = device.path != "/dev" && parts.all(|part| !matches!(part, "" | "." | ".."));
     if !is_valid {
         return Err(Error::invalid(format!(
-            "invalid device `{}`: must be a path under /dev",
+            "invalid device `{}`: must be the normalized path of a file",
             printable(&device.path)
         )));
     }
@@ -335,13 +333,7 @@ mod tests {
         assert_rejected(|s| s.mounts = vec![bind("/x", "/")], "root directory");
         assert_rejected(|s| s.mounts = vec![bind("/x", "//../.")], "root directory");
         assert_rejected(|s| s.mounts = vec![bind("/x", "/x"); 5000], "the limit is");
-        for path in [
-            "/etc/passwd",
-            "/dev/",
-            "/dev/../etc/x",
-            "/dev//x",
-            "/dev/a/./b",
-        ] {
+        for path in ["/dev", "/dev/", "/dev/../etc/x", "/dev//x", "/dev/a/./b"] {
             let device = Device {
                 path: path.into(),
                 kind: DeviceKind::Char,
@@ -352,7 +344,7 @@ mod tests {
                 gid: 0,
                 access: "rwm".into(),
             };
-            assert_rejected(|s| s.devices = vec![device], "under /dev");
+            assert_rejected(|s| s.devices = vec![device], "normalized path");
         }
     }
 }
