@@ -39,7 +39,7 @@ venv = @python3 -c 'import ensurepip' 2>/dev/null || tools/make/apt.sh python3-v
 conda = micromamba create --yes --quiet --prefix $(abspath $@) --channel conda-forge $(1)
 
 # Every check that `test` does not run. Each is a target.
-ALL_STAGES = workflows deny doc slow firewalld guides corpus sim upgrade backups apps soak compat clients cross fuzz vm vm-arm64
+ALL_STAGES = workflows deny doc slow firewalld balancer guides corpus sim upgrade backups apps soak compat clients cross fuzz vm vm-arm64
 
 .PHONY: $(ALL_STAGES) all help dist release dashboard web-check demo test all-targets test-long stages make-check doc-check
 .PHONY: quick format check unit e2e bench deps-dist deps-cross deps-demo deps-unit deps-test deps-bench images app-images clean
@@ -56,7 +56,7 @@ help: ## Lists the targets
 needs-%:
 	@CARGO=$(CARGO) tools/make/require.sh rust $(NEEDS)
 
-$(addprefix needs-,test e2e slow firewalld guides corpus upgrade backups apps soak compat clients vm): NEEDS += root clippy
+$(addprefix needs-,test e2e slow firewalld balancer guides corpus upgrade backups apps soak compat clients vm): NEEDS += root clippy
 $(addprefix needs-,demo images kube-answers vm-arm64 bench): NEEDS += root
 $(addprefix needs-,workflows guides backups compat kube-answers bench): NEEDS += micromamba
 needs-test: NEEDS += node
@@ -68,6 +68,7 @@ needs-unit: NEEDS += cc clippy
 needs-deny: NEEDS += cargo-deny
 needs-fuzz: NEEDS += nightly cargo-fuzz
 needs-firewalld: NEEDS += service:firewalld
+needs-balancer: NEEDS += service:haproxy service:keepalived
 needs-guides needs-upgrade: NEEDS += service:/usr/sbin/sshd
 needs-upgrade: NEEDS += $(call commits_to_build,$(RELEASE_BINARIES))
 needs-dist: NEEDS += target:$(TARGET)
@@ -146,6 +147,11 @@ deps-test: deps-unit $(WEB)/node_modules target/python/clients
 firewalld: needs-firewalld deps-test images ## Tests published ports with firewalld
 	$(call install,dbus-daemon firewalld)
 	$(E2E) --ignored e2e::firewall::firewalld
+
+# Not part of `test`, for the same reason.
+balancer: needs-balancer deps-test images ## Tests HAProxy and keepalived in front of the managers
+	$(call install,haproxy keepalived)
+	$(E2E) --ignored e2e::cluster::promises::balancer
 
 $(WEB)/node_modules: $(WEB)/package-lock.json
 	@tools/make/require.sh node
@@ -246,18 +252,35 @@ slow: needs-slow deps-test app-images ## Runs the end-to-end tests that take a m
 SETUPS ?= docker,engine,orc
 FILES ?= $(wildcard $(addprefix tests/compat/,scenarios/*.txt scenarios/slow/*.txt clients/*.txt automation/*.txt))
 
-compat: needs-compat deps-test images all-targets ## Compares orc with a real dockerd, Compose and buildx, and tests it with third-party clients
+# The generators to run, unless FILES selects scenarios, and their first seed and number of cases.
+GENERATORS ?= $(if $(filter file,$(origin FILES)),observe builds apply)
+FIRST_CASE ?= 1000
+CASES ?= 200
+COMPAT = $(or $(CARGO_TARGET_DIR),target)/debug/compat
+KUBE_RECORD = PATH="$(CURDIR)/target/kube-apiserver/bin:$$PATH" tests/compat/kubernetes/record.sh
+
+compat: needs-compat deps-test images all-targets target/kube-apiserver ## Compares orc with a real dockerd, Compose, buildx and kube-apiserver, and tests it with third-party clients
 	$(call install,pip3:python3-pip)
 	tests/compat/reference.sh target/compat/root
-	$(or $(CARGO_TARGET_DIR),target)/debug/compat $(SETUPS) $(FILES)
+	$(if $(FILES),$(COMPAT) $(SETUPS) $(FILES))
+	for name in $(filter-out apply,$(GENERATORS)); do \
+		python3 tests/compat/generate/$$name.py $(FIRST_CASE) $(CASES) >target/compat/$$name.txt && \
+		$(COMPAT) record target/compat/$$name.txt >/dev/null && $(COMPAT) engine,orc target/compat/$$name.txt || exit; \
+	done
+	[ -z "$(filter apply,$(GENERATORS))" ] || { \
+		$(KUBE_RECORD) apply.py $(FIRST_CASE) $$((7 * $(CASES))) >target/compat/apply.txt && \
+		APPLY_ANSWERS=$(CURDIR)/target/compat/apply.txt $(LINTED) $(CARGO) test --workspace --all-features --locked --test apiserver -- --nocapture apply::manages_fields; \
+	}
 
 target/kube-apiserver:
 	$(call conda,etcd kubernetes-server=1.34)
 
 .PHONY: kube-answers
-kube-answers: needs-kube-answers deps-test target/kube-apiserver ## Records how a real kube-apiserver validates and defaults objects
-	PATH="$(CURDIR)/target/kube-apiserver/bin:$$PATH" tests/compat/kubernetes/record.sh >target/kube-answers.txt
+kube-answers: needs-kube-answers deps-test target/kube-apiserver ## Records how a real kube-apiserver validates and defaults objects, and manages their fields
+	$(KUBE_RECORD) >target/kube-answers.txt
 	mv target/kube-answers.txt tests/compat/kubernetes/answers.txt
+	$(KUBE_RECORD) apply.py 0 98 >target/kube-answers.txt
+	mv target/kube-answers.txt tests/compat/kubernetes/apply.txt
 
 corpus: needs-corpus deps-test images ## Tests the archive readers with the full corpus of malicious and mutated archives
 	CORPUS=all $(LINTED) $(CARGO) test --workspace --all-features --locked --lib unpack:: -- --include-ignored
@@ -351,7 +374,7 @@ fuzz: needs-fuzz ## Fuzzes the parsers that docs/reference/fuzzing.md lists
 	done
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
-VM_STAGES ?= runtime engine systemd isolation apparmor drivers volumes wireguard package rpm lima provision app power
+VM_STAGES ?= runtime engine systemd isolation apparmor drivers volumes nfs clusterfs wireguard package rpm lima provision app power
 VM_SUITES ?= bookworm trixie
 VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils zstd
 

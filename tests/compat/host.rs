@@ -27,6 +27,9 @@ impl ScenarioRun {
         symlink(fs::canonicalize(orc)?, run.0.join("orc"))?;
         symlink(fs::canonicalize("target/images")?, run.0.join("images"))?;
         fs::copy("tests/compat/lib.sh", run.0.join("lib.sh"))?;
+        for name in ["observe.sh", "probe.sh", "upstream.py"] {
+            fs::copy(format!("tests/compat/observe/{name}"), run.0.join(name))?;
+        }
         for (index, scenario) in scenarios.iter().enumerate() {
             let journal = Journal::new(Path::new("/run/compat"), index);
             let mut script = journal.prelude();
