@@ -112,6 +112,9 @@ impl Creation<'_> {
                 .await
                 .context(|| format!("backup {id} is saved, but removing old backups failed"))?;
         }
+        repository
+            .check_locks_removed()
+            .context(|| format!("backup {id} is saved"))?;
         Ok((backup, missing))
     }
 

@@ -95,7 +95,10 @@ impl Service {
         let holder = Holder::of(&self.daemon).await?;
         blocking(move || {
             Repository::open(&settings, false, holder, reporter)
-                .and_then(work)
+                .and_then(|repository| {
+                    let result = work(repository.clone())?;
+                    repository.check_locks_removed().map(|()| result)
+                })
                 .context(|| format!("repository {}", settings.location))
         })
         .await

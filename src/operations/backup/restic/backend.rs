@@ -33,6 +33,8 @@ pub(super) struct Backend {
     locks: Mutex<BTreeMap<Id, Bytes>>,
     /// When the lock of the operation can no longer be relied on.
     lock_expiry: Mutex<Option<Time>>,
+    /// Why a lock was left behind.
+    removal_failure: Mutex<Option<Error>>,
     only_key: Mutex<Option<Id>>,
     /// Recently read parts of packs, with their offsets.
     windows: Mutex<VecDeque<(Id, u32, Bytes)>>,
@@ -79,6 +81,7 @@ impl Backend {
             needed: Mutex::default(),
             locks: Mutex::default(),
             lock_expiry: Mutex::default(),
+            removal_failure: Mutex::default(),
             windows: Mutex::default(),
             only_key: Mutex::default(),
         })
@@ -196,8 +199,19 @@ impl Backend {
         Ok(id)
     }
 
-    pub(super) fn remove_lock(&self, id: &Id) -> Result<()> {
-        self.store.remove(&lock_path(id))
+    /// A failure does not end the operation, but [`Self::check_locks_removed`] reports it.
+    pub(super) fn remove_lock(&self, id: &Id) {
+        if let Err(error) = self.store.remove(&lock_path(id)) {
+            tracing::warn!(%error, "cannot remove a lock of a backup repository");
+            *self.removal_failure.lock() = Some(error);
+        }
+    }
+
+    pub(super) fn check_locks_removed(&self) -> Result<()> {
+        let failure = self.removal_failure.lock().clone();
+        failure.map_or(Ok(()), Err).context(
+            || "a lock cannot be removed, which blocks pruning (allow deletions in `locks/`)",
+        )
     }
 
     fn read(&self, kind: FileType, id: &Id, range: Option<std::ops::Range<u64>>) -> Result<Bytes> {

@@ -110,7 +110,7 @@ impl Locker {
                     tracing::warn!(%error, "cannot renew the lock of a backup repository");
                 }
             }
-            self.remove(&id);
+            self.backend.remove_lock(&id);
         })?;
         Ok(Lock { held, renewal })
     }
@@ -118,7 +118,8 @@ impl Locker {
     /// An expired lock stays expired, because another host may have pruned meanwhile.
     fn renew(&self, id: &mut Id) -> Result<()> {
         self.backend.check()?;
-        self.remove(&std::mem::replace(id, self.write()?));
+        self.backend
+            .remove_lock(&std::mem::replace(id, self.write()?));
         Ok(())
     }
 
@@ -126,7 +127,7 @@ impl Locker {
         self.check_others(None)?;
         let id = self.write().context(|| "lock the repository")?;
         self.check_others(Some(id))
-            .inspect_err(|_| self.remove(&id))?;
+            .inspect_err(|_| self.backend.remove_lock(&id))?;
         Ok(id)
     }
 
@@ -151,7 +152,7 @@ impl Locker {
             if lock.is_stale(&self.holder, SystemClock.now()) {
                 // restic itself waits for `restic unlock`.
                 if lock.orc.is_some() {
-                    self.remove(&id);
+                    self.backend.remove_lock(&id);
                 }
             } else if lock.exclusive || self.exclusive {
                 return Err(Error::conflict(format!(
@@ -176,12 +177,6 @@ impl Locker {
             encrypt(&self.repository.key(), &serde_json::to_vec(&lock)?)?,
             lock.time.plus(MAX_OWN_AGE),
         )
-    }
-
-    fn remove(&self, id: &Id) {
-        if let Err(error) = self.backend.remove_lock(id) {
-            tracing::warn!(%error, "cannot remove a lock of a backup repository");
-        }
     }
 }
 

@@ -155,6 +155,11 @@ impl Repository {
             .ok()
     }
 
+    /// Fails if a lock was left behind since the repository was opened. Call it after the work, which that does not spoil.
+    pub(crate) fn check_locks_removed(&self) -> Result<()> {
+        self.backend.check_locks_removed()
+    }
+
     fn locked<T>(
         &self,
         exclusive: bool,
