@@ -208,10 +208,12 @@ impl Engine {
             .await
             .context(|| "initialize networking")?;
         let tails = LogWatcher::open();
+        let shim_cgroup = options.shim_cgroup.map(|path| runtime.cgroup(&path));
         let (deferred, deferred_rx) = mpsc::unbounded_channel();
         let core = Arc::new(Core {
             networks: Networks::open(&store).context(|| "load networks")?,
-            volumes: Volumes::open(&store, "/".as_ref()).context(|| "load volumes")?,
+            volumes: Volumes::open(&store, "/".as_ref(), shim_cgroup.transpose()?)
+                .context(|| "load volumes")?,
             events: EventBus::new(options.clock.clone()),
             containers: Registry::default(),
             sandboxes: Sandboxes::default(),

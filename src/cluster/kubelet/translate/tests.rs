@@ -391,7 +391,7 @@ fn translates_each_volume_type() {
         (
             json!({ "nfs": { "server": "s", "path": "/" } }),
             json!({ "subPath": "a" }),
-            "v/a:/v rw addr=s,x-orc.stays; mkdir v/a",
+            "v/a:/v rw x-orc.stays; mkdir v/a",
         ),
         (
             json!({ "image": { "reference": "i" } }),

@@ -137,11 +137,16 @@ pub(crate) fn backing(desired: &DesiredPod, volume: &Volume) -> Result<Backing> 
         } else {
             ""
         };
+        let server = match nfs.server.parse::<std::net::Ipv6Addr>() {
+            Ok(address) => format!("[{address}]"),
+            Err(_) => nfs.server.clone(),
+        };
         return Ok(Backing::Remote(options(&[
             ("type", "nfs"),
-            ("device", &format!(":{}", nfs.path)),
+            // The notation of mount(8), with which version 4 comes first, as under a kubelet.
+            ("device", &format!("{server}:{}", nfs.path)),
             // It has to be mounted before a container starts, so that a `subPath` can be created.
-            ("o", &format!("addr={}{mode},{STAYS}", nfs.server)),
+            ("o", &format!("{STAYS}{mode}")),
         ])));
     }
     if let Some(image) = &volume.image {

@@ -26,7 +26,7 @@ const NAME: &str = "data";
 
 fn open(root: &Path) -> Volumes {
     let store = Store::open(&Dirs::new(root.join("data"), root.join("run"))).unwrap();
-    Volumes::open(&store, root).unwrap()
+    Volumes::open(&store, root, None).unwrap()
 }
 
 /// `set_up` makes a new volume usable.

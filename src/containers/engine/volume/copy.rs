@@ -73,7 +73,7 @@ impl Copier {
         }
         let stat = rustix::fs::fstat(source)?;
         copy_xattrs(source, target)?;
-        rustix::fs::fchown(target, uid(&stat), gid(&stat))?;
+        is_permitted(rustix::fs::fchown(target, uid(&stat), gid(&stat)))?;
         rustix::fs::fchmod(target, mode(&stat))?;
         rustix::fs::futimens(target, &times(&stat))?;
         Ok(())
@@ -126,15 +126,32 @@ fn copy_file(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &CStr, stat: &Stat)
     std::io::copy(&mut reader, &mut writer)?;
     let target = writer.as_fd();
     // Set the owner first, because chown clears file capabilities and setuid bits.
-    rustix::fs::fchown(target, uid(stat), gid(stat))?;
-    rustix::fs::fchmod(target, mode(stat))?;
+    let mut mode = mode(stat);
+    if !is_permitted(rustix::fs::fchown(target, uid(stat), gid(stat)))? {
+        mode.remove(Mode::SUID | Mode::SGID);
+    }
+    rustix::fs::fchmod(target, mode)?;
     copy_xattrs(reader.as_fd(), target)?;
     rustix::fs::futimens(target, &times(stat))?;
     Ok(())
 }
 
+/// An export with `root_squash` decides who owns the files. That must not end a copy halfway.
+fn is_permitted(chown: Result<(), Errno>) -> Result<bool> {
+    match chown {
+        Err(Errno::PERM) => Ok(false),
+        other => Ok(other.map(|()| true)?),
+    }
+}
+
 fn copy_owner_and_times(to: BorrowedFd<'_>, name: &CStr, stat: &Stat) -> Result<()> {
-    rustix::fs::chownat(to, name, uid(stat), gid(stat), AtFlags::SYMLINK_NOFOLLOW)?;
+    is_permitted(rustix::fs::chownat(
+        to,
+        name,
+        uid(stat),
+        gid(stat),
+        AtFlags::SYMLINK_NOFOLLOW,
+    ))?;
     rustix::fs::utimensat(to, name, &times(stat), AtFlags::SYMLINK_NOFOLLOW)?;
     Ok(())
 }

@@ -2,7 +2,8 @@
 //!
 //! A volume is the directory `volumes/<name>` with a synced record. Its data is in `_data`, or wherever its
 //! options specify (`backing.rs`). A volume's own file system is mounted on `_data` while a running container
-//! uses it. The users of a mount are tracked in memory and rediscovered by the next daemon.
+//! uses it. The users of a mount are tracked in memory and rediscovered by the next daemon. A file server that
+//! is away delays only the operations on its own volumes.
 //!
 //! The first container that mounts an empty volume populates it from its image. The copy is staged and moved
 //! in only when complete, so after a crash the volume is either empty or fully populated.
@@ -20,9 +21,12 @@ use rustix::fs::{CWD, Mode, OFlags, RenameFlags};
 
 use crate::state::records::{FORMAT, VolumeRecord};
 use crate::state::store::{REMOVING_FILE, Store};
-use crate::volume::backing::{self, Backing, FileSystem, parse_backing};
+use crate::volume::backing::{Backing, parse_backing};
 use crate::volume::copy;
 use crate::volume::driver::{CheckUnused, Records, VolumeDriver, not_found};
+use crate::volume::file_system::{self, FileSystem, is_mounted};
+use crate::volume::mount_helper::MountHelpers;
+use crate::volume::name_locks::NameLocks;
 
 /// Holds a copy that is in progress.
 pub(super) const STAGING_DIR: &str = "filling";
@@ -36,6 +40,9 @@ pub(crate) struct LocalVolumes {
     records: Records,
     /// For each volume with its own file system, the containers and leases that use it.
     mount_owners: Mutex<BTreeMap<String, BTreeSet<Id>>>,
+    /// Serializes mounting and unmounting each volume.
+    mounting: NameLocks,
+    helpers: MountHelpers,
 }
 
 impl LocalVolumes {
@@ -44,12 +51,10 @@ impl LocalVolumes {
         store: &Store,
         mut records: Vec<VolumeRecord>,
         leftovers: Vec<PathBuf>,
+        helpers: MountHelpers,
     ) -> Result<Self> {
         for path in leftovers {
-            let data = path.join("_data");
-            if backing::is_mounted(&data)? {
-                backing::unmount_or_detach(&data)?;
-            }
+            file_system::unmount(&path.join("_data"))?;
             fs::remove_dir_all(&path)?;
         }
         for record in &mut records {
@@ -70,6 +75,8 @@ impl LocalVolumes {
             store: store.clone(),
             records: Records::new(store, records),
             mount_owners: Mutex::default(),
+            mounting: NameLocks::default(),
+            helpers,
         })
     }
 
@@ -181,25 +188,20 @@ impl LocalVolumes {
         parse_backing(&self.records.record(name)?.volume.options)
     }
 
-    fn mount_file_system(
-        &self,
-        name: &str,
-        filesystem: &FileSystem,
-        owner: Option<&Id>,
-    ) -> Result<()> {
-        let (mut mount_owners, data) = (self.mount_owners.lock(), self.store.volume_data(name));
-        if !backing::is_mounted(&data)? {
-            filesystem
-                .mount(&data)
-                .context(|| format!("mount volume {name}"))?;
+    fn mount_file_system(&self, name: &str, filesystem: &FileSystem) -> Result<()> {
+        let data = self.store.volume_data(name);
+        // Outside the lock, because it waits for a server that is away.
+        let is_broken = file_system::is_broken(&data);
+        let _guard = self.mounting.lock(name);
+        if is_broken && file_system::is_broken(&data) {
+            self.unmount(name)?;
         }
-        if let Some(owner) = owner {
-            mount_owners
-                .entry(name.to_owned())
-                .or_default()
-                .insert(owner.clone());
+        if is_mounted(&data)? {
+            return Ok(());
         }
-        Ok(())
+        filesystem
+            .mount(&data, &self.helpers)
+            .context(|| format!("mount volume {name}"))
     }
 
     /// Mounts a volume's own file system without an owner. It must be configured to stay mounted, or what is written
@@ -207,7 +209,7 @@ impl LocalVolumes {
     pub(super) fn mount_permanently(&self, name: &str) -> Result<()> {
         match self.backing(name)? {
             Backing::Mounted(filesystem) if filesystem.keep_mounted => {
-                self.mount_file_system(name, &filesystem, None)
+                self.mount_file_system(name, &filesystem)
             }
             Backing::Mounted(_) => Err(Error::unsupported(format!(
                 "volume {name} is only mounted while a container uses it: create it with o={STAYS}"
@@ -218,32 +220,36 @@ impl LocalVolumes {
 
     /// Unmounts the unused volumes that the previous daemon left mounted.
     pub(crate) fn unmount_unused(&self) -> Result<()> {
-        let mount_owners = self.mount_owners.lock();
-        let unused = self.records.list().into_iter().filter(|volume| {
-            !volume.options.is_empty() && !mount_owners.contains_key(&volume.name)
-        });
-        Error::all(unused.filter_map(|volume| self.unmount_unless_kept(&volume.name).err()))
+        let all = self.records.list().into_iter();
+        let with_options = all.filter(|volume| !volume.options.is_empty());
+        Error::all(with_options.filter_map(|volume| self.unmount_if_unused(&volume.name).err()))
     }
 
-    /// Unmounts an unused volume, unless it is configured to stay mounted.
-    fn unmount_unless_kept(&self, name: &str) -> Result<()> {
-        match self.backing(name) {
-            Ok(Backing::Mounted(filesystem)) if filesystem.keep_mounted => Ok(()),
-            _ => self.unmount(name),
+    /// Unmounts a volume, unless it has an owner or is configured to stay mounted.
+    fn unmount_if_unused(&self, name: &str) -> Result<()> {
+        let is_used = || self.mount_owners.lock().contains_key(name);
+        if is_used()
+            || matches!(self.backing(name), Ok(Backing::Mounted(filesystem)) if filesystem.keep_mounted)
+        {
+            return Ok(());
+        }
+        let _guard = self.mounting.lock(name);
+        if is_used() {
+            Ok(())
+        } else {
+            self.unmount(name)
         }
     }
 
+    /// The caller holds the name's lock in `mounting`.
     fn unmount(&self, name: &str) -> Result<()> {
-        let data = self.store.volume_data(name);
-        match backing::is_mounted(&data)? {
-            true => backing::unmount_or_detach(&data).context(|| format!("volume {name}")),
-            false => Ok(()),
-        }
+        file_system::unmount(&self.store.volume_data(name)).context(|| format!("volume {name}"))
     }
 
     /// Unmounts first, so that nothing on a mounted file system is deleted. Then removes the record before
     /// the data, so that the next daemon completes an interrupted removal.
     fn remove_from_disk(&self, name: &str) -> Result<()> {
+        let _guard = self.mounting.lock(name);
         self.unmount(name)?;
         let directory = self.store.volume_dir(name);
         let record = directory.join("volume.json");
@@ -339,7 +345,9 @@ impl VolumeDriver for LocalVolumes {
 
     fn mount(&self, name: &str, owner: &Id) -> Result<PathBuf> {
         if let Backing::Mounted(filesystem) = self.backing(name)? {
-            self.mount_file_system(name, &filesystem, Some(owner))?;
+            // The owner comes first, so that nothing unmounts the volume from here on.
+            self.adopt_mount(name, owner);
+            self.mount_file_system(name, &filesystem)?;
         }
         self.data_dir(name)
     }
@@ -353,16 +361,16 @@ impl VolumeDriver for LocalVolumes {
     }
 
     fn release(&self, owner: &Id) -> Result<()> {
-        let mut mount_owners = self.mount_owners.lock();
-        let mut errors = Vec::new();
-        mount_owners.retain(|name, owners| {
-            if !owners.remove(owner) || !owners.is_empty() {
-                return !owners.is_empty();
-            }
-            errors.extend(self.unmount_unless_kept(name).err());
-            false
-        });
-        Error::all(errors)
+        let unused = Vec::from_iter(
+            self.mount_owners
+                .lock()
+                .extract_if(.., |_, owners| owners.remove(owner) && owners.is_empty()),
+        );
+        Error::all(
+            unused
+                .iter()
+                .filter_map(|(name, _)| self.unmount_if_unused(name).err()),
+        )
     }
 
     fn data_dir(&self, name: &str) -> Result<PathBuf> {

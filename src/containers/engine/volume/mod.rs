@@ -1,17 +1,20 @@
 //! Volumes and their data.
 
-pub(crate) mod backing;
+mod backing;
 #[cfg(test)]
 mod contract;
 pub(crate) mod copy;
 mod csi;
 mod csi_api;
 mod driver;
+mod file_system;
 pub(crate) mod freeze;
 mod in_place;
 pub(crate) mod lease;
 mod local;
+mod mount_helper;
 mod name_locks;
+mod nfs;
 pub(crate) mod plugin;
 mod project_files;
 pub(crate) mod projection;

@@ -1,4 +1,4 @@
-//! A mutex per name, so that a slow plugin delays only the operations on the same volume.
+//! A mutex per name, so that a slow plugin or file server delays only the operations on the same volume.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ pub(crate) struct NameLocks {
 pub(crate) struct NameGuard<'a>(&'a NameLocks, String);
 
 impl NameLocks {
-    /// Blocks until `name` is free. The timeouts of plugin calls bound how long a lock is held.
+    /// Blocks until `name` is free. The timeouts of plugin calls and mounts bound how long a lock is held.
     pub(crate) fn lock(&self, name: &str) -> NameGuard<'_> {
         let mut locked = self.locked.lock();
         self.released

@@ -1,4 +1,4 @@
-//! Blocking calls to volume plugins and CSI drivers.
+//! Blocking calls to volume plugins, CSI drivers and file servers, with a time limit.
 
 use std::time::Duration;
 
@@ -8,6 +8,18 @@ use orc_base::{Error, Result};
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout of calls that may attach or format a disk.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Runs a call that cannot be interrupted. After `timeout` it returns `None`, and the call continues on its thread.
+pub(super) fn within<T: Send + 'static>(
+    timeout: Duration,
+    call: impl FnOnce() -> T + Send + 'static,
+) -> Result<Option<T>> {
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::Builder::new()
+        .name("orc-volume".into())
+        .spawn(move || drop(sender.send(call())))?;
+    Ok(receiver.recv_timeout(timeout).ok())
+}
 
 pub(super) fn block_on<T: Send>(
     timeout: Duration,

@@ -9,6 +9,7 @@ use std::time::Instant;
 use orc_base::{Context, Error, Id, Kind, Name, Result, Time, fs};
 use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeSpec, csi};
 use orc_linux::root::Root;
+use orc_runtime::cgroup::Cgroup;
 use parking_lot::Mutex;
 use rustix::fs::{FileType, Mode, OFlags};
 
@@ -18,6 +19,7 @@ use crate::volume::copy;
 use crate::volume::csi::volumes::CsiVolumes;
 use crate::volume::driver::{Records, VolumeDriver, not_found};
 use crate::volume::local::{LocalVolumes, label_if_anonymous};
+use crate::volume::mount_helper::MountHelpers;
 use crate::volume::name_locks::NameLocks;
 use crate::volume::plugin::volumes::PluginVolumes;
 use crate::volume::projection::write_content;
@@ -34,8 +36,13 @@ pub(crate) struct Volumes {
 }
 
 impl Volumes {
-    /// Loads all volumes without contacting a plugin. Plugins are discovered under `host_root`.
-    pub(crate) fn open(store: &Store, host_root: &Path) -> Result<Self> {
+    /// Loads all volumes without contacting a plugin. Plugins and mount helpers are discovered under `host_root`.
+    /// What the helpers leave running stays in `shim_cgroup`.
+    pub(crate) fn open(
+        store: &Store,
+        host_root: &Path,
+        shim_cgroup: Option<Cgroup>,
+    ) -> Result<Self> {
         let (mut records, leftovers) = store.volumes()?;
         let mut take = |driver: &str| {
             Vec::from_iter(records.extract_if(.., |record| record.volume.driver == driver))
@@ -43,7 +50,12 @@ impl Volumes {
         let names = Arc::<NameLocks>::default();
         Ok(Self {
             store: store.clone(),
-            local: LocalVolumes::open(store, take(LOCAL), leftovers)?,
+            local: LocalVolumes::open(
+                store,
+                take(LOCAL),
+                leftovers,
+                MountHelpers::new(host_root, shim_cgroup),
+            )?,
             csi: CsiVolumes::new(store, take(csi::DRIVER)),
             plugins: PluginVolumes::new(Records::new(store, records), names.clone(), host_root),
             names,
@@ -257,7 +269,7 @@ impl Volumes {
             return Ok(());
         };
         let owner = Id::random();
-        let copied = self.mount(name, &owner).and_then(|data| {
+        let copy_into = |data: PathBuf| -> Result<()> {
             // Each pod has its own name for a CSI volume.
             let handle = volume
                 .options
@@ -274,10 +286,16 @@ impl Volumes {
             let data = std::fs::File::open(data)?;
             copy::copy_contents(source.as_fd(), data.as_fd())?;
             Ok(rustix::fs::syncfs(&data)?)
-        });
+        };
+        let mounted = self.mount(name, &owner).map(copy_into);
         self.release(&owner)?;
+        // A later start would not populate the volume. Clients take `NotFound` for a missing image.
+        let copied = mounted.map_err(|error| match error.kind() {
+            Kind::NotFound => error.with_kind(Kind::Invalid),
+            _ => error,
+        })?;
         match copied.context(|| format!("populate volume {name} from {target} in the image")) {
-            // A read-only or root-squashed export is still usable, and a failed mount is reported at start.
+            // A read-only or root-squashed export is still usable.
             Err(error) if is_local => {
                 tracing::warn!("{error}");
                 Ok(())
@@ -308,7 +326,7 @@ mod tests {
     use orc_host::volume::STAYS;
 
     use super::*;
-    use crate::volume::backing;
+    use crate::volume::file_system::is_mounted;
     use crate::volume::local::{STAGED_DIR, STAGING_DIR};
 
     fn volumes() -> (tempfile::TempDir, Volumes) {
@@ -319,7 +337,7 @@ mod tests {
 
     fn reopen(dir: &Path) -> Volumes {
         let dirs = Dirs::new(dir.join("data"), dir.join("run"));
-        Volumes::open(&Store::open(&dirs).unwrap(), dir).unwrap()
+        Volumes::open(&Store::open(&dirs).unwrap(), dir, None).unwrap()
     }
 
     fn named_spec(name: &str) -> VolumeSpec {
@@ -458,7 +476,7 @@ mod tests {
             .create(&with_options(&tmpfs), false, Time::EPOCH)
             .unwrap();
         let data = Path::new(&volume.mountpoint);
-        let mounted = || backing::is_mounted(data).unwrap();
+        let mounted = || is_mounted(data).unwrap();
         let (first, second) = (Id::random(), Id::random());
         assert!(!mounted());
         volumes.mount("v", &first).unwrap();
@@ -519,5 +537,62 @@ mod tests {
         volumes.create(&missing, false, Time::EPOCH).unwrap();
         let error = volumes.mount("w", &first).unwrap_err();
         assert_eq!(error.kind(), Kind::Unsupported, "{error}");
+        assert!(error.to_string().contains("mount.nosuchfs"), "{error}");
+    }
+
+    /// Creates the volume `v`, whose type has this script as its mount helper.
+    fn with_helper(script: &str) -> (tempfile::TempDir, Volumes) {
+        use std::os::unix::fs::PermissionsExt;
+        let (dir, volumes) = volumes();
+        let helper = dir.path().join("sbin/mount.scripted");
+        std::fs::create_dir(dir.path().join("sbin")).unwrap();
+        let script = format!("#!/bin/sh\ncd {}\n{script}\n", dir.path().display());
+        std::fs::write(&helper, script).unwrap();
+        std::fs::set_permissions(&helper, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let spec = with_options(&[
+            ("type", "scripted"),
+            ("device", "a:/b c"),
+            ("o", "ro,k=v,x-y"),
+        ]);
+        volumes.create(&spec, false, Time::EPOCH).unwrap();
+        (dir, volumes)
+    }
+
+    #[test]
+    fn helper_that_mounts_nothing_is_an_error() {
+        for (script, expected) in [
+            (r#"echo "$1|$3|$4" >&2; exit 32"#, "a:/b c|-o|ro,k=v"),
+            ("echo no server", "mounted nothing: no server"),
+        ] {
+            let (dir, volumes) = with_helper(script);
+            let error = volumes.mount("v", &Id::random()).unwrap_err().to_string();
+            assert!(error.ends_with(expected), "{error}");
+            let image = Root::open(dir.path()).unwrap();
+            volumes.populate("v", &image, "/sbin").unwrap_err();
+        }
+    }
+
+    #[test]
+    fn waiting_mount_delays_no_other_volume() {
+        let (dir, volumes) =
+            with_helper("touch waits; until [ -e ends ]; do sleep 0.01; done; echo ended");
+        let other = VolumeSpec {
+            name: "w".into(),
+            ..with_options(&[("type", "nosuchfs")])
+        };
+        volumes.create(&other, false, Time::EPOCH).unwrap();
+        std::thread::scope(|scope| {
+            let waiting = scope.spawn(|| volumes.mount("v", &Id::random()));
+            while !dir.path().join("waits").exists() && !waiting.is_finished() {
+                std::thread::sleep(std::time::Duration::from_millis(10));
+            }
+            let owner = Id::random();
+            volumes.mount("w", &owner).unwrap_err();
+            volumes.release(&owner).unwrap();
+            volumes.remove("w", |_| None).unwrap();
+            std::fs::write(dir.path().join("ends"), "").unwrap();
+            let error = waiting.join().unwrap().unwrap_err().to_string();
+            assert!(error.ends_with("ended"), "{error}");
+        });
     }
 }

@@ -13,7 +13,7 @@ use orc_notation::digest::Digest;
 use parking_lot::Mutex;
 use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
 
-use crate::volume::backing::is_mounted;
+use crate::volume::file_system::is_mounted;
 
 const STANDARD: &str = "/var/lib/kubelet";
 const REGISTRY: &str = "plugins_registry";

@@ -17,11 +17,11 @@ use parking_lot::Mutex;
 
 use crate::state::records::{FORMAT, VolumeRecord};
 use crate::state::store::Store;
-use crate::volume::backing::{is_mounted, unmount_or_detach};
 use crate::volume::csi::kubelet_dir::{KubeletDir, staging_path, target_path};
 use crate::volume::csi::registry::{Plugin, Registry};
 use crate::volume::csi::{fs_group, proto};
 use crate::volume::driver::{CheckUnused, Records, VolumeDriver};
+use crate::volume::file_system::{is_mounted, unmount_or_detach};
 use crate::volume::name_locks::{NameGuard, NameLocks};
 
 pub(crate) struct CsiVolumes {
