@@ -21,7 +21,7 @@ use crate::execute::hooks::Hooks;
 use crate::execute::inputs::gather_inputs;
 use crate::execute::inspect::inspect_attempt;
 use crate::execute::outcome::{Failure, Outcome};
-use crate::execute::{anonymous_volumes, layers, orphans, owners, restored, stop};
+use crate::execute::{anonymous_volumes, layers, orphans, owners, restored, shared_volumes, stop};
 use crate::images::mounted;
 use crate::naming;
 use crate::translate::container::{ContainerContext, TranslatedContainer};
@@ -204,6 +204,7 @@ async fn check_volumes(ctx: &OperationContext, spec: &ContainerSpec) -> Result<(
     {
         return Ok(());
     }
+    shared_volumes::renew(&*deps.host, &deps.node, spec).await?;
     let volumes = spec.mounts.iter().filter_map(local_volume);
     if let Some(stack) = spec.labels.get(orc_host::swarm::STACK) {
         let volumes = volumes.clone().map(str::to_owned).collect();

@@ -31,6 +31,7 @@ mod resize;
 mod restored;
 pub(crate) mod run;
 mod sandbox;
+mod shared_volumes;
 pub(crate) mod stop;
 mod storage;
 mod token;
