@@ -13,7 +13,7 @@ system=systemd-sysv,dbus,libpam-systemd,kmod,sudo,openssh-server,procps,iproute2
 tools=binutils,busybox-static,curl,docker-registry,e2fsprogs,nftables,openssl,rpm,strace
 [ "$suite" = bookworm ] || system+=,docker-cli,needrestart
 if [ "$architecture" = amd64 ]; then
-    system+=,docker.io
+    system+=,docker.io,glusterfs-client,nfs-kernel-server
     qemu=qemu-system-x86_64 qemu_package=qemu-system-x86
 else
     qemu=qemu-system-aarch64 qemu_package=qemu-system-arm
@@ -90,6 +90,7 @@ systemd-machine-id-setup 2>/dev/null
 
 # Emulation is slow, so nothing starts that the tests do not need.
 systemctl --quiet disable docker-registry
+[ ! -e /etc/exports ] || systemctl --quiet disable nfs-{blkmap,server}.service nfs-client.target rpcbind.{service,socket}
 systemctl --quiet mask user@.service getty.target timers.target tmp.mount e2scrub_reap.service \
     modprobe@.service systemd-{binfmt,pstore,random-seed}.service sys-kernel-{debug,tracing}.mount dev-hugepages.mount
 find /lib/systemd/system-generators -type f ! -name systemd-debug-generator -delete
