@@ -2,17 +2,28 @@
 
 use orc_base::Result;
 use orc_host::swarm::ServicePort;
+use orc_notation::flags::service::split_range;
 
 use crate::lower::ports::bindings;
 use crate::model::service::Service;
+use crate::stack::model::Semantics;
 
 /// Returns the published ports, and calls `warn` for each difference from single-host behaviour.
 pub(super) fn published(
     service: &Service,
+    semantics: Semantics,
     warn: &mut dyn FnMut(&str, &str),
 ) -> Result<Vec<ServicePort>> {
     let mut all = Vec::new();
+    let mut entries = Vec::new();
     for (binding, port) in bindings(service)?.into_iter().zip(&service.ports) {
+        if semantics == Semantics::Swarm {
+            entries.extend(split_range(&binding).map(|binding| (binding, port)));
+        } else {
+            entries.push((binding, port));
+        }
+    }
+    for (binding, port) in entries {
         let number = binding.port.number;
         let on_host = port.mode.as_deref() == Some("host");
         let loopback = binding.host_ip.is_some_and(|address| address.is_loopback());

@@ -58,7 +58,7 @@ pub(super) fn lower_service(
         check_like_a_host(project, service)?;
     }
     let image_name = service.image_name(&project.name);
-    let mut ports = ports::published(service, &mut |key, text| {
+    let mut ports = ports::published(service, stack.semantics, &mut |key, text| {
         stack.warn(&service.name, key, text);
     })?;
     // The loader has already warned that the ports are ignored.

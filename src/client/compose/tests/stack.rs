@@ -69,6 +69,24 @@ pub(super) fn stack(text: &str) -> orc_base::Result<Stack> {
     lower(&project, given)
 }
 
+#[test]
+fn up_publishes_one_port_of_a_range_as_on_a_host() {
+    let text = "services: {web: {image: nginx, ports: ['9000-9002:80']}}";
+    let given = LowerInputs {
+        semantics: crate::stack::model::Semantics::Compose,
+        contents: &Contents::default(),
+        images: &BTreeMap::new(),
+    };
+    let stack = lower(&load_with(text, &[], &options()).unwrap().project, given).unwrap();
+    let ports = stack.services[0].ports.iter().map(|port| port.published);
+    assert_eq!(Vec::from_iter(ports), [Some(9000)]);
+    let warnings = stack.warnings.concat();
+    assert!(
+        warnings.contains("only port 9000 of the range"),
+        "{warnings}"
+    );
+}
+
 /// Removes the fields that equal those in `defaults`.
 fn without_defaults(value: Value, defaults: &Value) -> Value {
     let Value::Object(fields) = value else {

@@ -12,34 +12,45 @@ pub fn publish(text: &str) -> Result<Vec<ServicePort>> {
     if text.contains('=') {
         return parse_long_port(text).map(|port| vec![port]);
     }
-    let bindings = port::publish(text)?;
-    let port = |binding: &PortBinding| match (binding.host_ip, binding.host_ports) {
-        (Some(_), _) => Err(Error::unsupported(format!(
-            "`--publish {text}`: service ports are published on all node addresses: omit the IP address"
-        ))),
-        (None, Some((first, last))) if first != last => Err(Error::invalid(format!(
-            "`--publish {text}`: a service port cannot be published on a port range"
-        ))),
-        (None, ports) => Ok(ServicePort {
+    let mut ports = Vec::new();
+    for binding in port::publish(text)? {
+        if binding.host_ip.is_some() {
+            return Err(Error::unsupported(format!(
+                "`--publish {text}`: service ports are published on all node addresses: omit the IP address"
+            )));
+        }
+        ports.extend(split_range(&binding).map(|binding| ServicePort {
             protocol: binding.port.protocol,
             target: binding.port.number,
-            published: ports.map(|(port, _)| port),
+            published: binding.host_ports.map(|(port, _)| port),
             ..ServicePort::default()
-        }),
-    };
-    bindings.iter().map(port).collect()
+        }));
+    }
+    Ok(ports)
+}
+
+/// Swarm publishes a target on every port of a range, where a container gets one that is free.
+pub fn split_range(binding: &PortBinding) -> impl Iterator<Item = PortBinding> {
+    let (first, last) = binding.host_ports.unwrap_or_default();
+    (first..=last).map(|port| PortBinding {
+        host_ports: (port > 0).then_some((port, port)),
+        ..binding.clone()
+    })
 }
 
 fn parse_long_port(text: &str) -> Result<ServicePort> {
     let fail = |reason: &str| Error::invalid(format!("invalid `--publish {text}`: {reason}"));
-    let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
+    let number = |text: &str| text.parse::<u16>().ok();
     let mut port = ServicePort::default();
     for (key, value) in csv::parse_options(&text.to_lowercase()).map_err(fail)? {
         let (key, value) = (key.as_str(), value.as_deref().unwrap_or_default());
         let invalid = || fail(&format!("`{key}={value}` is not a valid port"));
         match key {
             "target" => port.target = number(value).ok_or_else(invalid)?,
-            "published" => port.published = Some(number(value).ok_or_else(invalid)?),
+            "published" => {
+                let published = number(value).ok_or_else(invalid)?;
+                port.published = (published > 0).then_some(published);
+            }
             "protocol" => port.protocol = value.parse()?,
             "mode" => {
                 port.on_host = match value {
@@ -152,6 +163,10 @@ mod tests {
         for (text, expected) in [
             ("80", port(80, None, Protocol::Tcp, false)),
             ("53:5353/udp", port(5353, Some(53), Protocol::Udp, false)),
+            (
+                "published=0,target=80",
+                port(80, None, Protocol::Tcp, false),
+            ),
             ("target=80", port(80, None, Protocol::Tcp, false)),
             (
                 "published=8080,target=80,protocol=udp,mode=host",
@@ -161,9 +176,12 @@ mod tests {
             assert_eq!(publish(text).unwrap(), [expected], "{text}");
         }
         assert_eq!(publish("8000-8001:80-81").unwrap().len(), 2);
+        assert_eq!(
+            publish("8000-8001:80").unwrap(),
+            [8000, 8001].map(|published| port(80, Some(published), Protocol::Tcp, false))
+        );
         for bad in [
             "127.0.0.1:80:80",
-            "8000-8010:80",
             "published=80",
             "target=0",
             "target=80,mode=fast",
