@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use orc_base::{Error, Result};
 use orc_host::ingress::settings::RouteSettings;
 
+use crate::lower::container_name;
 use crate::model::Project;
 use crate::model::service::{Condition, Dependency, Service};
 use crate::stack::model::Stack;
@@ -25,13 +26,17 @@ pub fn main<'p>(project: &'p Project, service: &'p Service) -> &'p Service {
     main
 }
 
-/// The service that a mode names, as `service:NAME` or by its `container_name`.
+/// The service that a mode names, as `service:NAME` or by the name that one of its containers has on a host.
 fn owner<'p>(project: &'p Project, mode: &str) -> Option<&'p Service> {
     match mode.split_once(':')? {
         ("service", name) => project.services.get(name),
         ("container", name) => {
-            let mut services = project.services.values();
-            services.find(|service| service.container_name.as_deref() == Some(name))
+            let number = name.rsplit(['-', '_']).next()?.parse().unwrap_or(1);
+            project.services.values().find(|service| {
+                container_name(project, service, number) == name
+                    && (service.container_name.is_some()
+                        || (1..=service.replicas()).contains(&number))
+            })
         }
         _ => None,
     }
