@@ -18,18 +18,28 @@ use orc_docker_api::client::Dial;
 use orc_host::container::sandbox::Connection;
 use orc_host::swarm::Membership;
 use orc_kube::Status;
+use orc_kube::pki::peer::Peer;
 use orc_kube::pki::tls::handshake_error;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a load balancer may choose another manager before the first one counts as lost.
+const MAX_DETOURS: usize = 40;
 const MAX_ERROR_BODY_BYTES: usize = 64 << 10;
 
 /// Connects to the namespace of `access`.
 pub async fn connect(access: Access) -> Result<Client> {
     let tls = Arc::new(tls_config(&access, &["http/1.1"])?).into();
-    let client = Client::with_dialer(ClusterPort { access, tls });
+    let manager = Mutex::default();
+    let client = Client::with_dialer(ClusterPort {
+        access,
+        tls,
+        manager,
+    });
     client.ping().await?;
     Ok(client)
 }
@@ -37,6 +47,8 @@ pub async fn connect(access: Access) -> Result<Client> {
 struct ClusterPort {
     access: Access,
     tls: TlsConnector,
+    /// The manager that the earlier connections have reached.
+    manager: Mutex<Option<String>>,
 }
 
 fn transport_error(error: impl std::error::Error) -> Error {
@@ -48,7 +60,7 @@ fn transport_error(error: impl std::error::Error) -> Error {
 }
 
 impl ClusterPort {
-    async fn upgrade(&self) -> Result<Box<dyn Connection>> {
+    async fn handshake(&self) -> Result<TlsStream<TcpStream>> {
         let access = &self.access;
         let stream = TcpStream::connect((access.host.as_str(), access.port)).await?;
         stream.set_nodelay(true)?;
@@ -57,11 +69,36 @@ impl ClusterPort {
             .clone()
             .try_into()
             .map_err(transport_error)?;
-        let stream = self
-            .tls
+        self.tls
             .connect(name, stream)
             .await
-            .map_err(handshake_error)?;
+            .map_err(handshake_error)
+    }
+
+    /// The jobs of a command share state in one daemon, but a load balancer may choose any manager.
+    async fn connect_to_same_manager(&self) -> Result<TlsStream<TcpStream>> {
+        // They stay open meanwhile, for a balancer that prefers the manager with the fewest connections.
+        let mut detours = Vec::new();
+        loop {
+            let stream = self.handshake().await?;
+            let certificate = stream
+                .get_ref()
+                .1
+                .peer_certificates()
+                .and_then(<[_]>::first);
+            let peer = certificate.and_then(|certificate| Peer::from_der(certificate).ok());
+            let reached = peer.map(|peer| peer.common_name);
+            let mut manager = self.manager.lock();
+            if manager.is_none() || *manager == reached || detours.len() == MAX_DETOURS {
+                *manager = reached;
+                return Ok(stream);
+            }
+            detours.push(stream);
+        }
+    }
+
+    async fn upgrade(&self) -> Result<Box<dyn Connection>> {
+        let (access, stream) = (&self.access, self.connect_to_same_manager().await?);
         let mut request = Request::get(orc_kube::routes::SESSION.path(&access.namespace))
             .header(HOST, &access.server_name)
             .header(CONNECTION, "Upgrade")
