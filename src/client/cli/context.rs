@@ -33,6 +33,7 @@ pub(crate) enum Contexts {
     #[command(after_help = "Examples:\n  \
         orc context create prod --docker host=ssh://deploy@prod.example\n  \
         orc --context prod up -d --cluster\n  \
+        orc context create ha --docker host=ssh://n1,host=ssh://n2,host=ssh://n3\n  \
         orc context create eu --kubeconfig ci.yaml\n  \
         orc context create world --members eu,us")]
     Create {
@@ -88,7 +89,8 @@ pub(crate) struct Settings {
     /// Description of the context
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Daemon endpoint: host=ADDRESS[,ca=FILE,cert=FILE,key=FILE], or from=CONTEXT
+    /// Daemon endpoint: host=ADDRESS[,ca=FILE,cert=FILE,key=FILE], or from=CONTEXT; repeat host= for the
+    /// managers of a cluster, to use the first that answers
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     docker: Vec<String>,
     /// Store a copy of this kubeconfig, and deploy with it instead of through a daemon
@@ -240,11 +242,11 @@ impl Settings {
     }
 
     fn endpoint(&self, selected: &DaemonEndpoint) -> Result<Endpoint> {
-        let (mut host, mut tls) = (String::new(), Tls::default());
+        let (mut hosts, mut tls) = (Vec::<String>::new(), Tls::default());
         for setting in &self.docker {
             match setting.split_once('=') {
                 Some(("from", context)) => return selected.context_endpoint(context),
-                Some(("host", address)) => host = address.into(),
+                Some(("host", address)) => hosts.push(address.into()),
                 Some(("ca", file)) => tls.ca = Some(file.into()),
                 Some(("cert", file)) => tls.cert = Some(file.into()),
                 Some(("key", file)) => tls.key = Some(file.into()),
@@ -258,9 +260,14 @@ impl Settings {
                 }
             }
         }
-        host.parse::<Address>()?;
+        let mut hosts = hosts.into_iter();
+        let (host, other_hosts) = (hosts.next().unwrap_or_default(), Vec::from_iter(hosts));
+        for address in [&host].into_iter().chain(&other_hosts) {
+            address.parse::<Address>()?;
+        }
         Ok(Endpoint {
             host,
+            other_hosts,
             tls: Some(tls),
         })
     }
@@ -298,7 +305,9 @@ fn list(selected: &DaemonEndpoint, current: &str, format: &Format) -> Result<()>
             ""
         };
         let address = match &context.members()[..] {
-            [] => context.host().to_owned(),
+            [] => [vec![context.host().to_owned()], context.other_hosts()]
+                .concat()
+                .join(","),
             members => format!("group:{}", members.join(",")),
         };
         Row::default()

@@ -22,10 +22,8 @@ pub(crate) fn endpoint(address: Option<&str>) -> Result<Endpoint> {
     {
         return Ok(store.endpoint(&store.get(&name)?));
     }
-    Ok(Endpoint {
-        host: host.unwrap_or_else(|| format!("unix://{DOCKER_SOCKET}")),
-        tls: flags.tls_settings(),
-    })
+    let host = host.unwrap_or_else(|| format!("unix://{DOCKER_SOCKET}"));
+    Ok(Endpoint::new(host, flags.tls_settings()))
 }
 
 pub(crate) async fn connect(address: Option<&str>) -> Result<Dockerd> {

@@ -100,14 +100,20 @@ impl Session {
         client.await.map(Arc::clone)
     }
 
-    /// The daemon's address, as the user gave it.
+    /// The daemon's address, as the user gave it. Of several managers, it is the one that this session has
+    /// connected to.
     pub(crate) fn address(&self) -> Result<String> {
         Ok(match self.endpoint.kubeconfig_access()? {
             Some(access) => access.server,
             None => {
-                self.endpoint
-                    .context_endpoint(&self.endpoint.context_name())?
-                    .host
+                let endpoint = self
+                    .endpoint
+                    .context_endpoint(&self.endpoint.context_name())?;
+                let client = self
+                    .client
+                    .get()
+                    .filter(|_| !endpoint.other_hosts.is_empty());
+                client.map_or(endpoint.host, |client| client.address())
             }
         })
     }

@@ -15,8 +15,8 @@ use orc_base::{Error, Result, units};
 use orc_commands::exit::{OK, Outcome};
 use orc_commands::{cluster_port, input};
 use orc_host::swarm::{
-    Availability, Cluster, ClusterSettings, InitSpec, JoinSpec, JoinTokenSpec, LocalState,
-    Membership, PORT, Rotate, parse_address,
+    AddressSpec, Availability, Cluster, ClusterSettings, InitSpec, JoinSpec, JoinTokenSpec,
+    LocalState, ManagerAddress, Membership, PORT, Rotate, parse_address,
 };
 use orc_notation::flags::env;
 use orc_terminal::out;
@@ -147,6 +147,10 @@ struct SettingsFlags {
     /// Virtual IP that moves between the managers: an unused address on their network, or `none`
     #[arg(long, value_name = "ADDRESS", value_parser = parse_vip)]
     vip: Option<Vip>,
+    /// Address of a load balancer in front of the managers, or `none`; the managers' certificates name all
+    /// that are given, and kubeconfigs and join commands use the first
+    #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',', value_parser = parse_api_address)]
+    api_addr: Vec<ApiAddress>,
     /// Validity period of node certificates [default: 720h]
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
     cert_expiry: Option<Duration>,
@@ -174,6 +178,14 @@ fn parse_vip(text: &str) -> Result<Vip> {
     }
 }
 
+#[derive(Debug, Clone)]
+struct ApiAddress(Option<ManagerAddress>);
+
+fn parse_api_address(text: &str) -> Result<ApiAddress> {
+    let address = (text != "none").then(|| text.parse());
+    address.transpose().map(ApiAddress)
+}
+
 impl SettingsFlags {
     fn settings(&self) -> ClusterSettings {
         let numbers = [
@@ -189,7 +201,9 @@ impl SettingsFlags {
         ];
         let entry =
             |(path, number): (&str, Option<i64>)| Some((path.to_owned(), number?.to_string()));
+        let api_addresses = self.api_addr.iter().filter_map(|address| address.0.clone());
         ClusterSettings {
+            api_addresses: (!self.api_addr.is_empty()).then(|| api_addresses.collect()),
             certificate_lifetime: self.cert_expiry,
             encrypted: self.encrypt_data_path,
             autolock: self.autolock,
@@ -301,6 +315,8 @@ async fn join_instructions(membership: &dyn Membership, role: Role, token: &str)
             address.ip()
         ));
     }
+    let balancer = node.api_addresses.first();
+    let address = balancer.map_or_else(|| address.to_string(), ToString::to_string);
     Ok(format!(
         "To add {role_name} to this swarm, run the following command on a host that can reach {address}:\n\n    orc swarm join --token {token} {address}\n"
     ))
@@ -347,7 +363,10 @@ impl Join {
             availability: self.node.availability.into(),
         };
         let membership = session.membership().await?;
-        membership.join(&spec).await?;
+        if let Err(error) = membership.join(&spec).await {
+            warn_about_lost_address(&*membership).await;
+            return Err(error.into());
+        }
         let (is_manager, other_managers) = match membership.state().await? {
             LocalState::Active(node) | LocalState::Error { node, .. } => {
                 let others = node.managers.iter().filter(|(id, _)| *id != node.id);
@@ -361,6 +380,13 @@ impl Join {
             out::warning(TWO_MANAGERS);
         }
         Ok(OK)
+    }
+}
+
+/// For commands that a user may try instead of `swarm update --advertise-addr`.
+async fn warn_about_lost_address(membership: &dyn Membership) {
+    if let Ok(state) = membership.state().await {
+        lost_address_warning(&state).inspect(|text| out::warning(text));
     }
 }
 
@@ -532,6 +558,14 @@ pub(crate) struct Update {
     /// Also change the address that this node listens on
     #[arg(long, value_name = "ADDRESS", requires = "advertise_addr")]
     listen_addr: Option<String>,
+    /// The managers' new addresses, if those have changed too
+    #[arg(
+        long,
+        value_name = "HOST[:PORT]",
+        value_delimiter = ',',
+        requires = "advertise_addr"
+    )]
+    manager: Vec<ManagerAddress>,
     #[command(flatten)]
     settings: SettingsFlags,
 }
@@ -541,11 +575,11 @@ impl Update {
         let membership = session.membership().await?;
         if let Some(advertised) = self.advertise_addr {
             let advertise = parse_address(&advertised);
-            let spec = InitSpec {
+            let spec = AddressSpec {
                 listen: parse_listen_addr(self.listen_addr.as_deref())?,
                 advertise,
                 interface: advertise.is_none().then_some(advertised),
-                ..InitSpec::default()
+                managers: self.manager,
             };
             let address = membership.set_address(&spec).await?;
             out::line(&format!("This node's address is now {address}."));

@@ -101,10 +101,7 @@ impl DaemonEndpoint {
             Some(host) => host,
             None => format!("unix://{}", orc_base::os::to_slash(self.socket()?)),
         };
-        Ok(Endpoint {
-            host,
-            tls: self.client.tls_settings(),
-        })
+        Ok(Endpoint::new(host, self.client.tls_settings()))
     }
 
     /// The file of `--kubeconfig`, or else that of the context in use.
@@ -138,10 +135,7 @@ impl DaemonEndpoint {
     /// The selected daemon, or `None` if it is the local one, which a command may start.
     pub fn remote(&self) -> Result<Option<Endpoint>> {
         if let Some(access) = self.kubeconfig_access()? {
-            return Ok(Some(Endpoint {
-                host: access.server,
-                tls: None,
-            }));
+            return Ok(Some(Endpoint::new(access.server, None)));
         }
         if self.client.context.is_some()
             && !self.client.is_context_implied
@@ -157,7 +151,7 @@ impl DaemonEndpoint {
             (Address::Unix(socket), Ok(local_socket)) => is_same_socket(&socket, &local_socket),
             _ => false,
         };
-        Ok((!is_local).then_some(endpoint))
+        Ok((!is_local || !endpoint.other_hosts.is_empty()).then_some(endpoint))
     }
 
     /// Rejects a command that would act on this host while another daemon is selected.

@@ -2,23 +2,125 @@
 //!
 //! The cluster learns it with a renewal of the certificate, which names the address. The node then
 //! restarts its cluster components, and a manager updates its raft membership as it does when it joins.
+//! If the managers have moved too, the node first finds them, and managers regain their quorum through address
+//! hints.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use orc_apiserver::join::{self, ListenAddress};
-use orc_base::{Context, Error, Result};
-use orc_host::swarm::InitSpec;
+use orc_apiserver::join::{self, ListenAddress, Manager, ManagerClient};
+use orc_base::{Error, Kind, Result};
+use orc_host::swarm::AddressSpec;
+use orc_kube::pki::identity::Role;
 
 use crate::addresses::{self, AddressOptions, is_local};
 use crate::listeners::bind_error;
 use crate::record::{Identity, MemberRecord};
+use crate::transition::Transition;
+use crate::{Member, MemberState, cluster_port, damage, manager_search, nodes, record_file};
+
+impl Member {
+    pub(crate) async fn change_address(&self, spec: &AddressSpec) -> Result<SocketAddr> {
+        let (identity, manager) = match &*self.state.lock().await {
+            MemberState::Inactive => {
+                return Err(Error::unavailable("This node is not part of a swarm"));
+            }
+            MemberState::Active(running) => (running.identity.clone(), running.manager.clone()),
+            MemberState::Halted(identity, _) => (identity.clone(), None),
+            MemberState::Locked => return Err(record_file::locked_error()),
+            MemberState::Damaged(error) => return Err(damage::unreadable_record_error(error)),
+        };
+        let record = identity.record();
+        let (listen, address) = choose_addresses(&record, spec)?;
+        let is_alone = match &manager {
+            Some(manager) => nodes::count(&*manager.objects).await == 1,
+            None => false,
+        };
+        if address.ip().is_loopback() && !is_alone {
+            return Err(Error::invalid(format!(
+                "other nodes cannot reach {address}"
+            )));
+        }
+        let status = manager.map(|manager| manager.store.status());
+        let is_leader = status.is_some_and(|status| status.leader == Some(status.node));
+        let is_manager = record.role() == Role::Manager;
+        if is_manager
+            && !spec.managers.is_empty()
+            && listen != record.listen
+            && record.has_lost_address().await
+        {
+            // There is no quorum until the other managers can connect.
+            identity.update(|record| record.listen = listen)?;
+            self.halt_for_address().await;
+            self.resume_after_address().await?;
+        }
+        let registration = async {
+            let found = manager_search::find(&identity, &spec.managers).await?;
+            if is_manager {
+                manager_search::introduce(&identity, address, &found).await?;
+            }
+            let mut managers = found.clone();
+            if managers.is_empty() {
+                managers = identity.manager_client()?.managers;
+                // The other managers cannot reach a leader that has moved.
+                if is_leader {
+                    managers.reverse();
+                }
+            }
+            Ok::<_, Error>((register(&identity, managers, listen, address).await?, found))
+        };
+        let registration = registration.await;
+        let (changes_role, found) =
+            registration.map_err(|error| with_advice(error, address.ip()))?;
+        self.halt_for_address().await;
+        if changes_role {
+            self.remove_store_of_previous_role();
+        }
+        // Some managers may not have registered their own addresses yet.
+        let managers = with_found(
+            identity.record().join_response.managers,
+            &found,
+            &record.node,
+        );
+        let stored = identity.set_managers(managers);
+        self.resume_after_address().await.and(stored)?;
+        if let Ok(context) = self.manager_context().await {
+            context.poll_nodes(true).await?;
+        }
+        Ok(address)
+    }
+
+    async fn halt_for_address(&self) {
+        self.halt(Error::unavailable("the node's address is being changed"))
+            .await;
+    }
+
+    async fn resume_after_address(&self) -> Result<()> {
+        if !self.resume().await {
+            let _ = self.transitions.send(Transition::Retry).await;
+            if let MemberState::Halted(_, reason) = &*self.state.lock().await {
+                return Err(reason
+                    .clone()
+                    .within("the address was changed, but the node is still trying to rejoin"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Puts the other managers that were `found` first, with their current addresses.
+fn with_found(mut managers: Vec<Manager>, found: &[Manager], own: &str) -> Vec<Manager> {
+    for manager in managers.iter_mut().filter(|manager| manager.node != own) {
+        if let Some(moved) = found.iter().find(|moved| moved.node == manager.node) {
+            manager.address = moved.address;
+        }
+    }
+    managers.sort_by_key(|manager| !found.contains(manager));
+    managers
+}
 
 /// Returns the listen address and the advertise address. The ports are unchanged unless `spec` gives new
 /// ones.
-pub(crate) fn choose_addresses(
-    record: &MemberRecord,
-    spec: &InitSpec,
-) -> Result<(SocketAddr, SocketAddr)> {
+fn choose_addresses(record: &MemberRecord, spec: &AddressSpec) -> Result<(SocketAddr, SocketAddr)> {
     let (old, unspecified) = (record.listen, Ipv4Addr::UNSPECIFIED.into());
     let default = if old.ip().is_unspecified() {
         old
@@ -65,30 +167,42 @@ fn listen_address(
     Ok(listen)
 }
 
-/// Sends the new address to a manager and stores the response. A leader tries itself first, because the other
-/// managers cannot reach it.
-pub(crate) async fn register(
+/// Sends the new address to one of `managers` and stores the response. Returns whether the node's role changed
+/// while it was cut off.
+async fn register(
     identity: &Identity,
+    managers: Vec<Manager>,
     listen: SocketAddr,
     address: SocketAddr,
-    is_leader: bool,
-) -> Result<()> {
-    let mut client = identity.manager_client()?;
-    if is_leader {
-        client.managers.reverse();
-    }
+) -> Result<bool> {
+    let _renewing = identity.renewal_lock.lock().await;
+    let client = ManagerClient {
+        managers,
+        ..identity.manager_client()?
+    };
     let advertised = ListenAddress {
         address: Some(address.ip()),
         port: address.port(),
     };
-    let renewed = join::renew(&client, advertised)
-        .await
-        .map_err(|error| crate::cluster_port::with_advice(error, Some(address.ip())))
-        .context(|| "register the new address")?;
-    let (response, key) =
-        renewed.ok_or_else(|| Error::denied("this node was removed from the cluster"))?;
+    let (response, key) = join::renew(&client, advertised)
+        .await?
+        .ok_or_else(|| Error::denied("this node was removed from the cluster"))?;
+    let changes_role = identity.record().changes_role(&response);
     identity.apply_response(response, key)?;
-    identity.update(|record| (record.listen, record.owns_address) = (listen, false))
+    identity.update(|record| (record.listen, record.owns_address) = (listen, false))?;
+    Ok(changes_role)
+}
+
+/// Adds the ways out to the error of a node that reached no manager with a quorum.
+fn with_advice(error: Error, address: IpAddr) -> Error {
+    let error = error.within("register the new address");
+    if !matches!(error.kind(), Kind::Unavailable | Kind::Timeout) {
+        return error;
+    }
+    let text = format!(
+        "{error}; if the managers have new addresses too, run `orc swarm update --advertise-addr ADDRESS --manager ADDRESS,…` with all of those, first on the managers"
+    );
+    cluster_port::with_advice(Error::new(error.kind(), text), Some(address))
 }
 
 #[cfg(test)]

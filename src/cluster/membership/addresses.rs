@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use orc_apiserver::membership::Networks;
 use orc_base::{Error, Result};
-use orc_host::swarm::PORT;
+use orc_host::swarm::{ManagerAddress, PORT};
 use orc_net::kernel::interfaces::{self, InterfaceAddress};
 
 /// The addresses given by `--listen-addr` and `--advertise-addr`.
@@ -43,6 +43,17 @@ pub(crate) fn rootless_error() -> Error {
     Error::unsupported(
         "a rootless cluster has one node, which listens on 127.0.0.1: use `orc swarm init` without an address, or a daemon that runs as root",
     )
+}
+
+/// The addresses of a name, IPv4 first. Fails with `Unavailable` if there are none.
+pub(crate) async fn resolve(manager: &ManagerAddress) -> Result<Vec<SocketAddr>> {
+    let found = tokio::net::lookup_host((manager.host(), manager.port())).await;
+    let mut found = Vec::from_iter(
+        found
+            .map_err(|error| Error::unavailable(format!("resolve {}: {error}", manager.host())))?,
+    );
+    found.sort_by_key(SocketAddr::is_ipv6);
+    Ok(found)
 }
 
 /// Whether the address is assigned to this host. Returns `true` if the interfaces cannot be listed.

@@ -22,6 +22,7 @@ mod address_change;
 mod addresses;
 mod admin_config;
 pub mod allocator;
+mod api_addresses;
 pub mod audit;
 mod autolock;
 mod cluster_port;
@@ -46,6 +47,7 @@ pub mod lock;
 pub mod log;
 mod manager;
 mod manager_context;
+mod manager_search;
 mod manifests;
 mod membership;
 mod metrics;
@@ -350,14 +352,18 @@ impl Member {
                 if let Some(identity) = self.halt(reason).await {
                     let role = identity.record().role();
                     tracing::info!(%role, "node role changed");
-                    // A demoted node must not keep its copy of the cluster store. A promoted one has a
-                    // copy if it missed its demotion, and cannot open that under its new raft ID.
-                    if let Err(error) = fs::remove_dir_all(&store_directory(&self.directory)) {
-                        tracing::warn!(%error, "remove the cluster store of the previous role");
-                    }
+                    self.remove_store_of_previous_role();
                 }
                 self.resume().await
             }
+        }
+    }
+
+    /// A demoted node must not keep its copy of the cluster store. A promoted one has a copy if it missed its
+    /// demotion, and cannot open that under its new raft ID.
+    fn remove_store_of_previous_role(&self) {
+        if let Err(error) = fs::remove_dir_all(&store_directory(&self.directory)) {
+            tracing::warn!(%error, "remove the cluster store of the previous role");
         }
     }
 

@@ -91,7 +91,8 @@ impl Manager {
             options.key = KeySource::Memory(key.clone());
         }
         options.address = raft_address(&record.node, record.join_response.address);
-        let link = RaftClient::new(raft_id, record.cluster(), identity.client_tls()?);
+        let link = RaftClient::new(raft_id, record.cluster(), identity.client_tls()?)
+            .with_hints(identity.manager_hints.clone());
         let store = RaftStore::open(options, Arc::new(link))
             .await
             .context(|| "open the cluster store")?;
@@ -181,6 +182,8 @@ impl Manager {
             members: self.members.clone(),
             store: self.store.clone(),
             objects: self.objects.clone(),
+            node: identity.record().node,
+            hints: identity.manager_hints.clone(),
         };
         let new_handler = |protocols, gate, clients, handler| {
             let tls = identity.server_tls(gate, clients, protocols)?;

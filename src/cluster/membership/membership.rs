@@ -15,8 +15,8 @@ use orc_host::Host;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::volumes::ClusterVolumes;
 use orc_host::swarm::{
-    Cluster, ClusterSettings, InitSpec, JoinSpec, JoinTokenSpec, LocalNode, LocalState, Membership,
-    Node, NodeSpec, PORT, QuorumReport, Rotate, Services,
+    AddressSpec, Cluster, ClusterSettings, InitSpec, JoinSpec, JoinTokenSpec, LocalNode,
+    LocalState, Membership, Node, NodeSpec, PORT, QuorumReport, Rotate, Services,
 };
 use orc_host::telemetry::Telemetry;
 use orc_host::volume::project_files::ProjectFiles;
@@ -39,7 +39,7 @@ use crate::running::{RunningNode, StartMode};
 use crate::telemetry::DaemonTelemetry;
 use crate::transition::Transition;
 use crate::{
-    Member, MemberState, address_change, addresses, admin_config, autolock, damage, init_networks,
+    Member, MemberState, addresses, admin_config, api_addresses, autolock, damage, init_networks,
     joining, leaving, nodes, record_file, recovery, settings, vip,
 };
 
@@ -110,7 +110,13 @@ impl Membership for Member {
         };
         let record = identity.record();
         let managers = record.join_response.managers.iter();
+        let cluster = manager
+            .as_ref()
+            .and_then(|manager| manager.member_cache.cluster());
         let node = LocalNode {
+            api_addresses: cluster
+                .map(|cluster| cluster.api_addresses)
+                .unwrap_or_default(),
             id: id::from_uid(&record.node),
             cluster: record.cluster().to_owned(),
             address: Some(record.join_response.address),
@@ -147,6 +153,7 @@ impl Membership for Member {
         let name = self.node_name(spec.name.as_deref()).await?;
         let networks = init_networks::from_spec(spec)?;
         check_certificate_lifetime(spec.settings.certificate_lifetime)?;
+        api_addresses::check(spec.settings.api_addresses.as_deref().unwrap_or_default())?;
         addresses::check(&networks)?;
         // One node needs no overlay, so this must not keep a cluster from starting.
         if networks.encrypted
@@ -230,7 +237,7 @@ impl Membership for Member {
             interface: spec.interface.as_deref(),
         })
         .or_else(|error| match spec.advertise {
-            // The manager takes the source address of the request instead.
+            // The source address of the request is used instead.
             None => Ok((
                 (std::net::Ipv4Addr::UNSPECIFIED, PORT).into(),
                 ([0, 0, 0, 0], 0).into(),
@@ -519,43 +526,8 @@ impl Membership for Member {
         )))
     }
 
-    async fn set_address(&self, spec: &InitSpec) -> Result<SocketAddr> {
-        let (identity, manager) = match &*self.state.lock().await {
-            MemberState::Inactive => {
-                return Err(Error::unavailable("This node is not part of a swarm"));
-            }
-            MemberState::Active(running) => (running.identity.clone(), running.manager.clone()),
-            MemberState::Halted(identity, _) => (identity.clone(), None),
-            MemberState::Locked => return Err(record_file::locked_error()),
-            MemberState::Damaged(error) => return Err(damage::unreadable_record_error(error)),
-        };
-        let (listen, address) = address_change::choose_addresses(&identity.record(), spec)?;
-        let is_alone = match &manager {
-            Some(manager) => nodes::count(&*manager.objects).await == 1,
-            None => false,
-        };
-        if address.ip().is_loopback() && !is_alone {
-            return Err(Error::invalid(format!(
-                "other nodes cannot reach {address}"
-            )));
-        }
-        let status = manager.map(|manager| manager.store.status());
-        let is_leader = status.is_some_and(|status| status.leader == Some(status.node));
-        address_change::register(&identity, listen, address, is_leader).await?;
-        self.halt(Error::unavailable("the node's address is being changed"))
-            .await;
-        if !self.resume().await {
-            let _ = self.transitions.send(Transition::Retry).await;
-            if let MemberState::Halted(_, reason) = &*self.state.lock().await {
-                return Err(reason
-                    .clone()
-                    .within("the address was changed, but the node is still trying to rejoin"));
-            }
-        }
-        if let Ok(context) = self.manager_context().await {
-            context.poll_nodes(true).await?;
-        }
-        Ok(address)
+    async fn set_address(&self, spec: &AddressSpec) -> Result<SocketAddr> {
+        self.change_address(spec).await
     }
 
     async fn project_files(&self, node: &str) -> Result<Arc<dyn ProjectFiles>> {

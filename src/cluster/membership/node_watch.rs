@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use orc_apiserver::join::{self, Manager};
-use orc_apiserver::membership::{Membership, RotationStatus};
+use orc_apiserver::membership::{Membership, MembershipCache, RotationStatus};
 use orc_base::duty::Duty;
 use orc_base::{Error, Kind, Result};
 use orc_engine::Engine;
@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::adapters::{address, api_endpoints, failover_timeout};
+use crate::api_addresses;
 use crate::record::{Identity, NodeCredentials};
 use crate::renewal::{self, Renewer};
 use crate::transition::Transition;
@@ -59,6 +60,8 @@ pub(crate) struct NodeWatcher {
     pub(crate) store: Option<RaftStore>,
     /// The membership records. `None` on a worker.
     pub(crate) members: Option<Membership>,
+    /// `None` on a worker.
+    pub(crate) member_cache: Option<Arc<MembershipCache>>,
     /// This node's heartbeat interval.
     pub(crate) heartbeat: watch::Sender<Duration>,
 }
@@ -105,6 +108,7 @@ impl NodeWatcher {
                 () = renewer.wait_until_due() => true,
                 () = self.wait_leaderless() => true,
                 () = self.wait_denied() => true,
+                () = self.wait_names_changed() => true,
                 transition = self.wait_superseded() => return transition,
             };
             if wants_renewal
@@ -151,6 +155,13 @@ impl NodeWatcher {
             if result.is_err_and(|error| error.kind() == Kind::Denied) {
                 return;
             }
+        }
+    }
+
+    async fn wait_names_changed(&self) {
+        match &self.member_cache {
+            Some(cache) => api_addresses::wait_until_outdated(cache, &self.identity).await,
+            None => std::future::pending().await,
         }
     }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use orc_apiserver::join::{JoinResponse, ListenAddress, Manager};
+use orc_apiserver::raft_transport::AddressHints;
 use orc_base::fs::{self, Durability};
 use orc_base::task::blocking;
 use orc_base::{Clock, Error, Result};
@@ -63,6 +64,11 @@ impl MemberRecord {
         id.ok_or_else(|| Error::internal("manager has no raft ID"))
     }
 
+    /// Whether `response` is for another role or raft member than this record.
+    pub(crate) fn changes_role(&self, response: &JoinResponse) -> bool {
+        response.grant.role != self.role() || response.member != self.join_response.member
+    }
+
     pub(crate) fn advertised_address(&self) -> ListenAddress {
         let address = self.join_response.address;
         ListenAddress {
@@ -92,6 +98,9 @@ pub(crate) struct Identity {
     local_address: RwLock<Option<SocketAddr>>,
     /// Held while the cluster's unlock key is read and applied.
     pub(crate) unlock_key_lock: tokio::sync::Mutex<()>,
+    /// Held during a renewal, so that one for the old address cannot undo a change of address.
+    pub(crate) renewal_lock: tokio::sync::Mutex<()>,
+    pub(crate) manager_hints: AddressHints,
     /// Why the certificate cannot be renewed, with the fix.
     pub(crate) renewal_failure: watch::Sender<Option<Error>>,
     certificate: Arc<ReloadableCert>,
@@ -141,6 +150,8 @@ impl Identity {
             nodes: Arc::default(),
             local_address: RwLock::default(),
             unlock_key_lock: tokio::sync::Mutex::default(),
+            renewal_lock: tokio::sync::Mutex::default(),
+            manager_hints: AddressHints::default(),
             renewal_failure: watch::Sender::new(None),
             clock,
         }))

@@ -175,6 +175,7 @@ fn is_fresh(certificate: &Peer, now: Time, jitter: u16) -> bool {
 
 /// Asks the managers in turn, because one may have a wrong clock.
 pub(crate) async fn renew(identity: &Identity, client: &ManagerClient) -> Result<Outcome> {
+    let _renewing = identity.renewal_lock.lock().await;
     let record = identity.record();
     let (mut issued, mut skewed, mut errors) = (None, None, Vec::new());
     for manager in &client.managers {
@@ -200,8 +201,7 @@ pub(crate) async fn renew(identity: &Identity, client: &ManagerClient) -> Result
             .min_by_key(|error| error.kind() != Kind::Denied);
         return Err(error.unwrap_or_else(|| Error::unavailable("no known cluster managers")));
     };
-    let is_same =
-        response.grant.role == record.role() && response.member == record.join_response.member;
+    let is_same = !record.changes_role(&response);
     // A file permission error must not look like a rejection by the cluster.
     identity
         .apply_response(response, key)

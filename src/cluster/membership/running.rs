@@ -327,6 +327,7 @@ impl RunningNode {
             api,
             store: manager.as_ref().map(|manager| manager.store.clone()),
             members: manager.as_ref().map(|manager| manager.members.clone()),
+            member_cache: manager.as_ref().map(|manager| manager.member_cache.clone()),
             heartbeat,
         };
         tasks.spawn("node", async move {

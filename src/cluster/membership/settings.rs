@@ -7,7 +7,7 @@ use orc_store::SecretKey;
 
 use crate::manager::Manager;
 use crate::record::Identity;
-use crate::{autolock, vip};
+use crate::{api_addresses, autolock, vip};
 
 pub(crate) async fn update(
     manager: &Manager,
@@ -30,7 +30,11 @@ pub(crate) async fn update(
         .members
         .update_cluster(|cluster| apply(settings, cluster))
         .await?;
-    autolock::apply(manager, identity).await
+    autolock::apply(manager, identity).await?;
+    match &settings.api_addresses {
+        Some(addresses) => api_addresses::wait_until_certified(identity, addresses).await,
+        None => Ok(()),
+    }
 }
 
 fn apply(settings: &ClusterSettings, cluster: &mut ClusterRecord) -> Result<()> {
@@ -39,6 +43,7 @@ fn apply(settings: &ClusterSettings, cluster: &mut ClusterRecord) -> Result<()> 
         encrypted,
         autolock,
         vip,
+        api_addresses,
         recorded,
     } = settings;
     if cluster.networks.encrypted && *encrypted == Some(false) {
@@ -48,6 +53,10 @@ fn apply(settings: &ClusterSettings, cluster: &mut ClusterRecord) -> Result<()> 
     }
     cluster.networks.encrypted |= *encrypted == Some(true);
     cluster.networks.vip = vip.unwrap_or(cluster.networks.vip);
+    if let Some(addresses) = api_addresses {
+        api_addresses::check(addresses)?;
+        cluster.api_addresses.clone_from(addresses);
+    }
     cluster.certificate_lifetime = certificate_life.or(cluster.certificate_lifetime);
     cluster.inert_settings.extend(recorded.clone());
     if let Some(autolock) = autolock {
@@ -87,6 +96,7 @@ mod tests {
             certificate_lifetime: Some(Duration::from_secs(7200)),
             inert_settings: [("name".into(), "default".into())].into(),
             unlock_key: Some(SecretKey([7; 32])),
+            api_addresses: vec!["orc.example.com".parse().unwrap()],
             recovery_count: 0,
         }
     }
@@ -105,6 +115,13 @@ mod tests {
         apply(&settings, &mut actual).unwrap();
         (expected.unlock_key, expected.networks.vip) = (None, None);
         assert_eq!(actual, expected);
+    }
+
+    #[test]
+    fn stored_api_addresses_round_trip() {
+        crate::fixtures::assert_round_trip::<ClusterRecord>(
+            "../optional-members/api-addresses.json",
+        );
     }
 
     #[test]

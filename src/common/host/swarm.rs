@@ -21,6 +21,7 @@ use crate::stream::{Bytes, LogOptions, Stream};
 
 pub mod autoscale;
 pub mod claims;
+mod manager_address;
 mod nodes;
 pub mod series;
 mod service;
@@ -30,8 +31,9 @@ pub mod standby;
 mod task;
 pub mod volumes;
 
+pub use manager_address::ManagerAddress;
 pub use nodes::{
-    Availability, Cluster, ClusterSettings, InitSpec, JoinSpec, LocalNode, LocalState,
+    AddressSpec, Availability, Cluster, ClusterSettings, InitSpec, JoinSpec, LocalNode, LocalState,
     ManagerStatus, Node, NodeSpec, NodeState, Rotate, parse_address,
 };
 pub use service::{
@@ -200,8 +202,8 @@ pub trait Membership: Send + Sync {
         unsupported()
     }
 
-    /// Changes this node's address and returns the new one. Only the address fields of `spec` are used.
-    async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {
+    /// Changes this node's address and returns the new one.
+    async fn set_address(&self, spec: &AddressSpec) -> Result<std::net::SocketAddr> {
         let _ = spec;
         unsupported()
     }

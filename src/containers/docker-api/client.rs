@@ -117,6 +117,14 @@ impl Client {
             .await
     }
 
+    /// The URL that this client connects to.
+    pub fn address(&self) -> String {
+        match self.connections.daemon.to_string() {
+            url if url.contains("://") => url,
+            socket => format!("unix://{socket}"),
+        }
+    }
+
     /// Whether the daemon may be on another host, where local paths are meaningless.
     pub fn is_remote(&self) -> bool {
         self.connections.daemon.is_remote()

@@ -2,6 +2,7 @@
 //! creates its own cluster, except those in `updates`.
 
 mod addresses;
+mod balancer;
 mod encryption;
 mod failures;
 mod membership;

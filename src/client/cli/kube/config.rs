@@ -15,6 +15,7 @@ use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::render::document;
 use orc_deploy::connection::Connection;
 use orc_deploy::scoped::leftovers;
+use orc_host::swarm::LocalState;
 use orc_kube::credentials::MAX_LIFETIME;
 use orc_kube::pki::peer::Peer;
 use orc_kube::user::User;
@@ -67,10 +68,14 @@ impl Config {
 
     pub(super) async fn run(&self, session: &Session, flags: &ClusterFlags) -> Outcome {
         let source = flags.find(session).await?.ok_or_else(no_cluster_error)?;
+        let mut balancer = None;
         if source.is_local {
             let state = session.membership().await?.state().await?;
             lost_address_warning(&state).inspect(|text| out::warning(text));
             cluster_port::note_for_clients(&*session.membership().await?).await;
+            if let LocalState::Active(node) | LocalState::Error { node, .. } = state {
+                balancer = node.api_addresses.into_iter().next();
+            }
         }
         let mut config = source.config;
         match (&self.user, self.expires) {
@@ -88,6 +93,12 @@ impl Config {
                 );
             }
             _ => {}
+        }
+        // Only files get this address: orc's own commands must work while the balancer is down.
+        if let Some(address) = balancer
+            && let Some(server) = config.pointer_mut("/clusters/0/cluster/server")
+        {
+            *server = format!("https://{address}").into();
         }
         if let Some(context) = &flags.context {
             config["current-context"] = context.as_str().into();

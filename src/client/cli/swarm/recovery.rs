@@ -132,6 +132,7 @@ impl Recover {
             crate::kube::credential::note_suspension();
             return Ok(OK);
         }
+        super::warn_about_lost_address(&*membership).await;
         let survivors = membership.recover(false).await?;
         print_quorum_report(&survivors);
         let question = "This will make this node the only manager of the cluster.";

@@ -35,7 +35,7 @@ impl Ui {
         let remote = session
             .endpoint
             .remote()?
-            .map(|endpoint| endpoint.host.parse::<Address>());
+            .map(|_| session.address()?.parse::<Address>());
         let options = Options {
             port: self.port.unwrap_or(0),
             read_only: self.read_only,

@@ -23,6 +23,8 @@ pub const DEFAULT: &str = "default";
 const CURRENT_CONTEXT_KEY: &str = "currentContext";
 /// The name of the endpoint, and of its file.
 const KUBECONFIG: &str = "kubeconfig";
+/// A member of the Docker endpoint, which Docker's CLI ignores.
+const OTHER_HOSTS: &str = "OrcOtherHosts";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The content of `meta.json`.
@@ -52,10 +54,20 @@ impl Context {
             .unwrap_or_default()
     }
 
+    /// The addresses of further managers.
+    pub fn other_hosts(&self) -> Vec<String> {
+        self.endpoint_field(OTHER_HOSTS)
+            .and_then(|hosts| Vec::deserialize(hosts).ok())
+            .unwrap_or_default()
+    }
+
     /// Sets the address. The TLS files are an argument of [`Store::save`].
     pub fn set_endpoint(&mut self, endpoint: &Endpoint) {
         let skip_verify = endpoint.tls.as_ref().is_some_and(|tls| tls.skip_verify);
-        let docker = json!({"Host": endpoint.host, "SkipTLSVerify": skip_verify});
+        let mut docker = json!({"Host": endpoint.host, "SkipTLSVerify": skip_verify});
+        if !endpoint.other_hosts.is_empty() {
+            docker[OTHER_HOSTS] = json!(endpoint.other_hosts);
+        }
         self.endpoints.remove(KUBECONFIG);
         self.endpoints.insert("docker".into(), docker);
     }
@@ -147,6 +159,7 @@ impl Store {
         };
         Endpoint {
             host: context.host().to_owned(),
+            other_hosts: context.other_hosts(),
             tls: Some(tls).filter(|tls| tls.skip_verify || tls.files().next().is_some()),
         }
     }
@@ -279,6 +292,14 @@ fn reads_a_stored_group() {
     let stored = include_str!("../../../../tests/fixtures/optional-members/context-group.json");
     let group: Context = serde_json::from_str(stored).unwrap();
     assert_eq!(group.members(), ["eu", "us"]);
+}
+
+#[test]
+fn reads_a_stored_context_with_several_managers() {
+    let stored = include_str!("../../../../tests/fixtures/optional-members/context-managers.json");
+    let context: Context = serde_json::from_str(stored).unwrap();
+    assert_eq!(context.host(), "ssh://n1");
+    assert_eq!(context.other_hosts(), ["ssh://n2", "ssh://n3"]);
 }
 
 #[test]

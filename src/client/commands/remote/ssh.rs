@@ -25,6 +25,8 @@ use crate::remote::address::SshAddress;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long ssh may take to exit after it has closed its output.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The `ConnectTimeout` for a user who has set none.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long ssh may take to print its configuration.
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -39,14 +41,16 @@ const OPTIONS: [&str; 4] = [
 pub(crate) struct Ssh {
     url: String,
     address: SshAddress,
+    connect_timeout: Duration,
     session: Mutex<Option<(Tunnel, Child)>>,
 }
 
 impl Ssh {
-    pub(crate) fn new(url: &str, address: SshAddress) -> Self {
+    pub(crate) fn new(url: &str, address: SshAddress, connect_timeout: Option<Duration>) -> Self {
         Self {
             url: url.to_owned(),
             address,
+            connect_timeout: connect_timeout.unwrap_or(CONNECT_TIMEOUT),
             session: Mutex::default(),
         }
     }
@@ -88,7 +92,7 @@ impl Ssh {
     }
 
     async fn command(&self) -> Command {
-        let mut command = command(&self.address).await;
+        let mut command = command_with_timeout(&self.address, self.connect_timeout).await;
         // The remote user's current context must not redirect the connection to a third host.
         let daemon = match &self.address.socket {
             Some(socket) => format!("--host {}", quote(&format!("unix://{socket}"))),
@@ -107,12 +111,17 @@ impl Ssh {
 
 /// The `ssh` command line without the remote command.
 pub(crate) async fn command(address: &SshAddress) -> Command {
+    command_with_timeout(address, CONNECT_TIMEOUT).await
+}
+
+async fn command_with_timeout(address: &SshAddress, connect_timeout: Duration) -> Command {
     // Windows' OpenSSH before 8.5 always waits for the whole timeout.
     if !cfg!(windows)
         && let Some(config) = effective_config(address).await
         && needs_timeout(&config, orc_terminal::terminal::stderr_is_terminal())
     {
-        return command_with(&["-o", "ConnectTimeout=30"], address);
+        let option = format!("ConnectTimeout={}", connect_timeout.as_secs());
+        return command_with(&["-o", &option], address);
     }
     command_with(&[], address)
 }

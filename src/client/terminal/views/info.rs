@@ -11,11 +11,14 @@ fn swarm_rows(state: &LocalState) -> Vec<(&'static str, String)> {
     let node = |node: &LocalNode| {
         let role = if node.is_manager { "manager" } else { "worker" };
         let address = node.address.map(|address| address.to_string());
-        vec![
+        let mut rows = vec![
             (" Node", format!("{} ({role})", node.name)),
             (" Node ID", node.id.clone()),
             (" Address", address.unwrap_or_default()),
-        ]
+        ];
+        let api_addresses = node.api_addresses.iter();
+        rows.extend(api_addresses.map(|address| (" API Address", address.to_string())));
+        rows
     };
     let (status, details) = match state {
         LocalState::Inactive => ("inactive", Vec::new()),
@@ -111,7 +114,12 @@ pub fn lost_address_warning(state: &LocalState) -> Option<String> {
         return None;
     };
     let address = node.address.filter(|_| node.has_lost_address)?.ip();
+    let managers = if node.managers.iter().any(|(id, _)| *id != node.id) {
+        ", and add `--manager ADDRESS` for each manager that has a new address"
+    } else {
+        ""
+    };
     Some(format!(
-        "this host no longer has its advertised address {address}, so other nodes cannot reach it: run `orc swarm update --advertise-addr ADDRESS`"
+        "this host no longer has its advertised address {address}, so other nodes cannot reach it: run `orc swarm update --advertise-addr ADDRESS`{managers}"
     ))
 }

@@ -14,9 +14,11 @@ use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsConnector;
 
 use crate::frame::{self, Frame};
-use crate::join::{JoinResponse, ListenAddress, Manager, PROTOCOL, Request, decode_response};
+use crate::join::{
+    JoinResponse, ListenAddress, Location, Manager, PROTOCOL, Request, decode_response,
+};
 use orc_kube::pki::ca;
-use orc_kube::pki::identity::{NodeIdentity, Role};
+use orc_kube::pki::identity::{ANY_MANAGER, NodeIdentity, Role};
 use orc_kube::pki::join;
 use orc_kube::pki::tls;
 use orc_kube::pki::token::JoinToken;
@@ -46,17 +48,29 @@ pub async fn join(
 ) -> Result<(JoinResponse, String)> {
     let (request, key) = join::new_request(token, node, clock.now())?;
     let tls = tls::join_client_config(token.digest, &[PROTOCOL], clock.clone())?;
-    let name = ServerName::from(manager.ip());
     let message = Request::Join {
         request,
         listen,
         wireguard: true,
     };
-    let response: JoinResponse = call(manager, name, tls, &message)
+    let response: JoinResponse = call(manager, any_manager()?, tls, &message)
         .await
         .context(|| format!("join the cluster via {manager}"))?;
     join::verify_response(&response.grant, node, clock.now())?;
     Ok((response, key))
+}
+
+/// Asks which manager is at `address`, and tells it where others were `found`. Works without quorum.
+pub async fn locate(tls: ClientConfig, address: SocketAddr, found: &[Manager]) -> Result<Location> {
+    let found = found.to_vec();
+    call(address, any_manager()?, tls, &Request::Locate { found })
+        .await
+        .context(|| format!("look for a manager at {address}"))
+}
+
+/// The name to verify at an address that certificates may lack, such as that of a load balancer.
+fn any_manager() -> Result<ServerName<'static>> {
+    ServerName::try_from(ANY_MANAGER).map_err(|error| Error::internal(error.to_string()))
 }
 
 /// Renews a node's certificate and returns it with its new private key, or `None` if the node was removed

@@ -26,7 +26,9 @@ use orc_kube::Status;
 use orc_kube::pki::join::{JoinCredentials, JoinRequest};
 
 pub(crate) use client::exchange;
-pub use client::{ManagerClient, join, join_raft, leave, log_position, recovery_count, renew};
+pub use client::{
+    ManagerClient, join, join_raft, leave, locate, log_position, recovery_count, renew,
+};
 pub use server::{JoinServer, new_member_id};
 
 /// The ALPN protocol name.
@@ -69,6 +71,17 @@ pub struct JoinResponse {
     pub unlock_key: Option<SecretKey>,
 }
 
+/// What a manager knows about itself and the others without a quorum.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Location {
+    /// The responding manager.
+    pub node: String,
+    /// How many times the cluster has been recovered.
+    pub recovery_count: u32,
+    /// Where the managers may be. One can be listed twice.
+    pub managers: Vec<Manager>,
+}
+
 #[derive(Serialize, Deserialize)]
 enum Request {
     Join {
@@ -91,6 +104,10 @@ enum Request {
     LogPosition,
     #[serde(rename = "Beginnings")]
     RecoveryCount,
+    Locate {
+        /// Where the sender has found managers. Ignored unless it is one itself.
+        found: Vec<Manager>,
+    },
 }
 
 pub(crate) fn encode_response(result: Result<impl Serialize>) -> Frame {

@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::frame;
-use crate::join::{JoinResponse, ListenAddress, Manager, Request, encode_response};
+use crate::join::{JoinResponse, ListenAddress, Location, Manager, Request, encode_response};
 use crate::local::LocalObjects;
 use crate::membership::{Membership, Networks, NodeRecord, ensure_node};
 use crate::port::{Client, ConnectionHandler, Stop};
-use crate::raft_transport::MemberAddress;
+use crate::raft_transport::{AddressHints, MemberAddress};
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::join::JoinCredentials;
 use orc_kube::pki::peer::Peer;
@@ -32,6 +32,10 @@ pub struct JoinServer {
     pub store: RaftStore,
     /// Used to create Node objects.
     pub objects: Arc<LocalObjects>,
+    /// This manager's node name.
+    pub node: String,
+    /// Shared with the store's transport.
+    pub hints: AddressHints,
 }
 
 #[async_trait]
@@ -128,7 +132,31 @@ impl JoinServer {
                 require_manager(node()?)?;
                 Ok(json!(self.members.recovery_count().await?))
             }
+            Request::Locate { found } => Ok(json!(self.locate(node()?, &found).await?)),
         }
+    }
+
+    async fn locate(&self, peer: &Peer, found: &[Manager]) -> Result<Location> {
+        node_name(peer)?;
+        let is_trusted =
+            require_manager(peer).is_ok() && self.members.is_manager_locally(peer).await?;
+        let mut managers = Vec::new();
+        for member in self.store.status().members {
+            let MemberAddress { node, socket } = member.peer.address.parse()?;
+            if is_trusted && let Some(moved) = found.iter().find(|moved| moved.node == node) {
+                self.hints.set(&node, moved.address);
+            }
+            let addresses = [socket].into_iter().chain(self.hints.get(&node));
+            managers.extend(addresses.map(|address| Manager {
+                node: node.clone(),
+                address,
+            }));
+        }
+        Ok(Location {
+            node: self.node.clone(),
+            recovery_count: self.members.recovery_count().await?,
+            managers,
+        })
     }
 
     /// The record of the node that owns the certificate. The name alone is not enough, because another node

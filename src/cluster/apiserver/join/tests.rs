@@ -103,6 +103,8 @@ async fn start_manager(
         members: members.clone(),
         store: store.clone(),
         objects: objects.clone(),
+        node: "manager".to_owned(),
+        hints: raft_transport::AddressHints::default(),
     };
     let handlers = vec![
         AlpnHandler {

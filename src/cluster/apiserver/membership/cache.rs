@@ -14,7 +14,7 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use crate::membership::certificate_state::CertificateState;
-use crate::membership::records::{KEY_PREFIX, Records};
+use crate::membership::records::{ClusterRecord, KEY_PREFIX, Records};
 use orc_kube::pki::peer::Peer;
 use orc_kube::pki::rotation::Roots;
 use orc_kube::pki::trust::PeerCheck;
@@ -91,6 +91,11 @@ impl MembershipCache {
         let tokens = records.tokens.iter();
         let pending = tokens.flat_map(|(token, _)| token.pending(now));
         members.chain(pending.copied().map(IpAddr::V4)).collect()
+    }
+
+    /// The cluster's settings. `None` while the cache is empty.
+    pub fn cluster(&self) -> Option<ClusterRecord> {
+        Some(self.records.read().as_ref()?.cluster.clone())
     }
 
     /// Subscribes to the root CAs.

@@ -100,7 +100,7 @@ impl ClusterInit {
         let identity = NodeIdentity::new(cluster, node, Role::Manager)?;
         let roots = Roots::generate(cluster, now)?;
         let (request, node_key) = ca::new_node_csr()?;
-        let names = alt_names(Role::Manager, address.ip(), &networks.api_addresses());
+        let names = alt_names(Role::Manager, address.ip(), &networks.api_names());
         let issued = sign(
             &roots,
             &identity,
@@ -126,6 +126,7 @@ impl ClusterInit {
             certificate_lifetime: None,
             inert_settings: BTreeMap::new(),
             unlock_key,
+            api_addresses: Vec::new(),
             recovery_count: 0,
         };
         let transaction = Transaction {
@@ -340,7 +341,7 @@ impl Membership {
                 roots: &records.roots,
                 tokens: &tokens,
                 nodes: &nodes,
-                api: &networks.api_addresses(),
+                api: &records.cluster.api_names(),
                 now,
                 validity: records.cluster.node_certificate_lifetime(),
             };
@@ -378,6 +379,13 @@ impl Membership {
         Ok(self.read().await?.certificate_state(peer) == CertificateState::Current)
     }
 
+    /// Whether a certificate belongs to a manager, according to this manager's replica. Needs no quorum.
+    pub async fn is_manager_locally(&self, peer: &Peer) -> Result<bool> {
+        let records = Records::read(&*self.store, Consistency::Local).await?;
+        let node = records.node_of(peer, &[CertificateState::Current, CertificateState::Newer]);
+        Ok(node.is_ok_and(|(_, record)| record.role == Role::Manager))
+    }
+
     /// Whether a certificate's node is recorded as removed.
     pub async fn was_removed(&self, peer: &Peer) -> Result<bool> {
         Ok(self.read().await?.certificate_state(peer) == CertificateState::Removed)
@@ -398,8 +406,7 @@ impl Membership {
             let (name, mut record) =
                 records.node_of(peer, &[CertificateState::Current, CertificateState::Newer])?;
             let identity = NodeIdentity::new(&records.cluster.id, &name, record.role)?;
-            let api = records.cluster.networks.api_addresses();
-            let names = alt_names(record.role, address.ip(), &api);
+            let names = alt_names(record.role, address.ip(), &records.cluster.api_names());
             let lifetime = records.cluster.node_certificate_lifetime();
             let previous = Serial::parse(&peer.serial);
             let issued = sign(

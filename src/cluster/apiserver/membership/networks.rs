@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use orc_base::subnet::Subnet;
 use orc_base::{Error, Result};
+use orc_kube::pki::identity::AltName;
 use serde::{Deserialize, Serialize};
 
 use crate::local::ip_families::embed;
@@ -135,8 +136,9 @@ impl Networks {
     }
 
     /// The addresses that every manager's certificate includes.
-    pub fn api_addresses(&self) -> Vec<Ipv4Addr> {
-        [self.api_ip()].into_iter().chain(self.vip).collect()
+    pub(super) fn api_names(&self) -> Vec<AltName> {
+        let addresses = [self.api_ip()].into_iter().chain(self.vip);
+        addresses.map(|ip| AltName::Address(ip.into())).collect()
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use orc_base::{Context as _, Error, Result, Time};
+use orc_host::swarm::ManagerAddress;
 use orc_store::{
     Change, Consistency, Entry, Key, NodeId, Precondition, Range, Revision, SecretKey, Store,
 };
@@ -12,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::membership::networks::Networks;
-use orc_kube::pki::identity::Role;
+use orc_kube::pki::identity::{AltName, Role};
 use orc_kube::pki::rotation::Roots;
 use orc_kube::pki::token::TokenRecord;
 
@@ -41,12 +42,25 @@ pub struct ClusterRecord {
     /// With autolock, the key with which managers encrypt their own keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unlock_key: Option<SecretKey>,
+    /// Where clients reach the managers through a load balancer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub api_addresses: Vec<ManagerAddress>,
     /// How many times the cluster has been recovered. A manager from before a recovery becomes a worker.
     #[serde(rename = "again")]
     pub recovery_count: u32,
 }
 
 impl ClusterRecord {
+    /// The names and addresses that every manager's certificate includes.
+    pub fn api_names(&self) -> Vec<AltName> {
+        let mut names = self.networks.api_names();
+        names.extend(self.api_addresses.iter().map(|address| match address.ip() {
+            Some(ip) => AltName::Address(ip),
+            None => AltName::Host(address.host().to_owned()),
+        }));
+        names
+    }
+
     /// The validity period of new node certificates.
     pub fn node_certificate_lifetime(&self) -> Duration {
         let default = orc_kube::pki::ca::DEFAULT_NODE_VALIDITY;

@@ -32,11 +32,7 @@ impl Membership {
         let (request, node_key) = ca::new_node_csr()?;
         let issued = self.transact(|records, now| {
             let identity = NodeIdentity::new(&records.cluster.id, node, Role::Manager)?;
-            let names = alt_names(
-                Role::Manager,
-                address.ip(),
-                &records.cluster.networks.api_addresses(),
-            );
+            let names = alt_names(Role::Manager, address.ip(), &records.cluster.api_names());
             let lifetime = records.cluster.node_certificate_lifetime();
             let issued = sign(
                 &records.roots,

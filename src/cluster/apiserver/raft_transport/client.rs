@@ -1,11 +1,13 @@
 //! The raft transport's client: one connection per member, opened on first use.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::select_ok;
 use orc_base::task::Tasks;
 use orc_base::{Context as _, Error, Result};
 use orc_store::{NodeId, Peer, Transport};
@@ -17,7 +19,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::frame::{self, Frame};
 use crate::raft_transport::PROTOCOL;
-use crate::raft_transport::address::MemberAddress;
+use crate::raft_transport::address::{AddressHints, MemberAddress};
 use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::pki::tls;
 
@@ -30,6 +32,7 @@ const QUEUE_CAPACITY: usize = 1024;
 /// The [`Transport`] to the other raft members.
 pub struct RaftClient {
     dialer: Arc<Dialer>,
+    hints: AddressHints,
     connections: Mutex<HashMap<NodeId, ConnectionSlot>>,
 }
 
@@ -45,6 +48,7 @@ type ConnectionSlot = Arc<tokio::sync::Mutex<Option<Connection>>>;
 #[derive(Clone)]
 struct Connection {
     address: String,
+    hint: Option<SocketAddr>,
     requests: mpsc::Sender<Request>,
 }
 
@@ -64,8 +68,15 @@ impl RaftClient {
                 cluster: cluster.to_owned(),
                 tls: TlsConnector::from(Arc::new(tls)),
             }),
+            hints: AddressHints::default(),
             connections: Mutex::new(HashMap::new()),
         }
+    }
+
+    /// Also looks for members at the addresses in `hints`.
+    #[must_use]
+    pub fn with_hints(self, hints: AddressHints) -> Self {
+        Self { hints, ..self }
     }
 
     fn connections(&self) -> MutexGuard<'_, HashMap<NodeId, ConnectionSlot>> {
@@ -76,18 +87,22 @@ impl RaftClient {
     async fn get_or_connect(&self, peer: &Peer) -> Result<Connection> {
         let slot = Arc::clone(self.connections().entry(peer.node).or_default());
         let mut connection = slot.lock_owned().await;
+        let address: MemberAddress = peer.address.parse()?;
+        let hint = self.hints.get(&address.node);
+        let hint = hint.filter(|hint| *hint != address.socket);
         if let Some(connection) = connection.as_ref()
             && connection.address == peer.address
+            && connection.hint == hint
             && !connection.requests.is_closed()
         {
             return Ok(connection.clone());
         }
         // On a slow link the handshake can outlast a heartbeat's timeout, so it runs in a task that outlives
         // the caller.
-        let (dialer, peer) = (Arc::clone(&self.dialer), peer.clone());
+        let dialer = Arc::clone(&self.dialer);
         let dial = tokio::spawn(async move {
-            let connected = dialer.connect(&peer).await;
-            let connected = connected.context(|| format!("connect to {}", peer.address))?;
+            let connected = dialer.connect(&address, hint).await;
+            let connected = connected.context(|| format!("connect to {address}"))?;
             Ok(connection.insert(connected).clone())
         });
         dial.await
@@ -96,20 +111,33 @@ impl RaftClient {
 }
 
 impl Dialer {
-    async fn connect(&self, peer: &Peer) -> Result<Connection> {
-        let address: MemberAddress = peer.address.parse()?;
+    async fn connect(
+        &self,
+        address: &MemberAddress,
+        hint: Option<SocketAddr>,
+    ) -> Result<Connection> {
         let name = NodeIdentity::new(&self.cluster, &address.node, Role::Manager)?.tls_name()?;
-        let mut stream = tls::connect(&self.tls, address.socket, name, CONNECT_TIMEOUT).await?;
+        let dial = |socket| {
+            Box::pin(tls::connect(
+                &self.tls,
+                socket,
+                name.clone(),
+                CONNECT_TIMEOUT,
+            ))
+        };
+        let attempts = Vec::from_iter([address.socket].into_iter().chain(hint).map(dial));
+        let (mut stream, _) = select_ok(attempts).await?;
         frame::write_hello(&mut stream, self.node).await?;
         let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
-        let member_address = peer.address.clone();
+        let member_address = address.to_string();
         tokio::spawn(async move {
             if let Err(error) = run_connection(stream, queue).await {
                 tracing::debug!(%error, member = %member_address, "connection to raft member closed");
             }
         });
         Ok(Connection {
-            address: peer.address.clone(),
+            address: address.to_string(),
+            hint,
             requests,
         })
     }

@@ -13,7 +13,7 @@ mod server;
 #[cfg(test)]
 mod tests;
 
-pub use address::MemberAddress;
+pub use address::{AddressHints, MemberAddress};
 pub use client::RaftClient;
 pub use server::{RaftHandler, RaftServer};
 

@@ -19,10 +19,13 @@ pub const ADMIN_GROUP: &str = "system:masters";
 /// The prefix of a node's Kubernetes user name.
 pub const NODE_PREFIX: &str = "system:node:";
 
+/// A name that the certificate of every manager has, and that of no worker.
+pub const ANY_MANAGER: &str = "kubernetes";
+
 /// The DNS names of the API server.
 const API_NAMES: [&str; 5] = [
     "localhost",
-    "kubernetes",
+    ANY_MANAGER,
     "kubernetes.default",
     "kubernetes.default.svc",
     "kubernetes.default.svc.cluster.local",
@@ -152,11 +155,11 @@ pub enum AltName {
 
 /// A node's additional SANs: its address and, for a manager, every name and address under which clients reach
 /// the API.
-pub fn alt_names(role: Role, address: IpAddr, api: &[Ipv4Addr]) -> Vec<AltName> {
+pub fn alt_names(role: Role, address: IpAddr, api: &[AltName]) -> Vec<AltName> {
     let mut names = vec![AltName::Address(address)];
     if role == Role::Manager {
-        let addresses = api.iter().chain(&[Ipv4Addr::LOCALHOST]);
-        names.extend(addresses.map(|address| AltName::Address((*address).into())));
+        names.extend_from_slice(api);
+        names.push(AltName::Address(Ipv4Addr::LOCALHOST.into()));
         names.extend(API_NAMES.map(|name| AltName::Host(name.to_owned())));
     }
     names

@@ -15,7 +15,7 @@ use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 
 use crate::pki::ca;
-use crate::pki::identity::{NodeIdentity, Role, Subject, alt_names};
+use crate::pki::identity::{AltName, NodeIdentity, Role, Subject, alt_names};
 use crate::pki::peer::Peer;
 use crate::pki::rotation::Roots;
 use crate::pki::token::{self, JoinToken, TokenRecord};
@@ -60,8 +60,8 @@ pub struct Cluster<'c> {
     pub tokens: &'c [TokenRecord],
     /// The names of the existing nodes.
     pub nodes: &'c [String],
-    /// The API addresses that all managers share.
-    pub api: &'c [std::net::Ipv4Addr],
+    /// The names and addresses that all managers share.
+    pub api: &'c [AltName],
     pub now: Time,
     /// The validity period of node certificates.
     pub validity: Duration,
@@ -191,7 +191,7 @@ mod tests {
                 roots: &self.roots,
                 tokens: &self.tokens,
                 nodes: &self.nodes,
-                api: &[[10, 96, 0, 1].into()],
+                api: &[AltName::Address([10, 96, 0, 1].into())],
                 now: noon(),
             };
             admit(&cluster, request, [10, 0, 0, 2].into())

@@ -2,10 +2,13 @@
 //!
 //! It does not verify the certificate; `trust` has done that before.
 
+use std::net::IpAddr;
+
 use orc_base::{Error, Result, Time};
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
-use crate::pki::identity::NodeIdentity;
+use crate::pki::identity::{AltName, NodeIdentity};
 
 /// The identity and validity period in a peer's certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,9 +28,7 @@ pub struct Peer {
 impl Peer {
     /// Reads the first certificate of a chain in PEM.
     pub fn from_pem(chain: &str) -> Result<Self> {
-        let (_, leaf) = x509_parser::pem::parse_x509_pem(chain.as_bytes())
-            .map_err(|_| Error::invalid("invalid certificate: not PEM-encoded"))?;
-        Self::from_der(&leaf.contents)
+        Self::from_der(&leaf(chain)?)
     }
 
     /// Whether `now` is within the validity period.
@@ -37,8 +38,7 @@ impl Peer {
 
     /// Fails with `Invalid` if the certificate is malformed or has a URI SAN that is not a node identity.
     pub fn from_der(certificate: &[u8]) -> Result<Self> {
-        let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
-            .map_err(|_| Error::invalid("failed to parse the certificate"))?;
+        let parsed = parse(certificate)?;
         let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| {
             value.as_str().map(str::to_owned).unwrap_or_default()
         };
@@ -57,17 +57,47 @@ impl Peer {
     }
 }
 
-/// The certificate's URI SAN. More than one is `Invalid`, because the identity would be ambiguous.
-fn uri_san(certificate: &x509_parser::certificate::X509Certificate<'_>) -> Result<Option<String>> {
+/// The DNS names and IP addresses of the first certificate of a chain in PEM.
+pub fn certified_names(chain: &str) -> Result<Vec<AltName>> {
+    let certificate = leaf(chain)?;
+    let parsed = parse(&certificate)?;
+    let names = general_names(&parsed)?.iter();
+    let names = names.filter_map(|name| match *name {
+        GeneralName::DNSName(host) => Some(AltName::Host(host.to_owned())),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+            address.ok().map(AltName::Address)
+        }
+        _ => None,
+    });
+    Ok(names.collect())
+}
+
+fn leaf(chain: &str) -> Result<Vec<u8>> {
+    let (_, leaf) = x509_parser::pem::parse_x509_pem(chain.as_bytes())
+        .map_err(|_| Error::invalid("invalid certificate: not PEM-encoded"))?;
+    Ok(leaf.contents)
+}
+
+fn parse(certificate: &[u8]) -> Result<X509Certificate<'_>> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
+        .map_err(|_| Error::invalid("failed to parse the certificate"))?;
+    Ok(parsed)
+}
+
+fn general_names<'c>(certificate: &'c X509Certificate<'c>) -> Result<&'c [GeneralName<'c>]> {
     let names = certificate.subject_alternative_name().map_err(|_| {
         Error::invalid("the certificate has more than one subjectAltName extension")
     })?;
-    let Some(names) = names else {
-        return Ok(None);
-    };
-    let mut uris = names
-        .value
-        .general_names
+    Ok(names
+        .map(|names| names.value.general_names.as_slice())
+        .unwrap_or_default())
+}
+
+/// The certificate's URI SAN. More than one is `Invalid`, because the identity would be ambiguous.
+fn uri_san(certificate: &X509Certificate<'_>) -> Result<Option<String>> {
+    let mut uris = general_names(certificate)?
         .iter()
         .filter_map(|name| match name {
             GeneralName::URI(uri) => Some((*uri).to_owned()),

@@ -353,6 +353,7 @@ impl Membership for FakeCluster {
         });
         Ok(LocalState::Active(LocalNode {
             has_lost_address: false,
+            api_addresses: Vec::new(),
             is_locked: false,
             id: node.id.clone(),
             name: node.name.clone(),

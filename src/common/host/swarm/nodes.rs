@@ -8,6 +8,8 @@ use std::time::Duration;
 use orc_base::Time;
 use serde::{Deserialize, Serialize};
 
+use crate::swarm::ManagerAddress;
+
 /// The local host's membership state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
@@ -41,6 +43,9 @@ pub struct LocalNode {
     pub managers: Vec<(String, SocketAddr)>,
     /// The number of nodes. Known only to managers.
     pub nodes: usize,
+    /// As in [`ClusterSettings`]. Known only to managers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub api_addresses: Vec<ManagerAddress>,
 }
 
 /// Options for creating a cluster.
@@ -91,6 +96,10 @@ pub struct ClusterSettings {
     /// The virtual IP of the managers, or `Some(None)` to remove it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vip: Option<Option<Ipv4Addr>>,
+    /// Replaces the addresses at which clients reach the managers through a load balancer. The managers'
+    /// certificates name all of them, and kubeconfigs and join commands use the first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_addresses: Option<Vec<ManagerAddress>>,
     /// Entries for [`Cluster::recorded`].
     pub recorded: BTreeMap<String, String>,
 }
@@ -120,6 +129,21 @@ pub struct JoinSpec {
     pub interface: Option<String>,
     /// As in [`InitSpec`].
     pub availability: Availability,
+}
+
+/// The new address of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AddressSpec {
+    /// As in [`InitSpec`], but the port is unchanged by default.
+    pub listen: Option<SocketAddr>,
+    /// As in [`InitSpec`].
+    pub advertise: Option<SocketAddr>,
+    /// As in [`InitSpec`].
+    pub interface: Option<String>,
+    /// Where managers are now, if their addresses have changed too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub managers: Vec<ManagerAddress>,
 }
 
 /// Parses a listen or advertise address. A missing port becomes 0. Returns `None` for anything else, which

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use orc_base::{Error, Kind, Result};
 use orc_host::stream::Stream;
 use orc_host::swarm::{
-    self, Cluster, InitSpec, JoinSpec, JoinTokenSpec, LocalState, Membership, Node, NodeSpec,
-    QuorumReport, Rotate, Services,
+    self, AddressSpec, Cluster, InitSpec, JoinSpec, JoinTokenSpec, LocalState, Membership, Node,
+    NodeSpec, QuorumReport, Rotate, Services,
 };
 use orc_host::volume::project_files::ProjectFiles;
 use serde_json::{Value, json};
@@ -195,7 +195,7 @@ impl Membership for Client {
         self.connections.image_platform(name).await
     }
 
-    async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {
+    async fn set_address(&self, spec: &AddressSpec) -> Result<std::net::SocketAddr> {
         self.connections.set_address(spec).await
     }
 

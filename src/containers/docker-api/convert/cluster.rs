@@ -166,6 +166,8 @@ const AUTOLOCK: &str = "EncryptionConfig.AutoLockManagers";
 const ENCRYPTED: &str = "OrcEncryptDataPath";
 /// An orc extension that appears only in requests. An empty string removes the address.
 const VIP: &str = "OrcVirtualIP";
+/// An orc extension that appears only in requests. An empty list removes the addresses.
+const API_ADDRESSES: &str = "OrcAPIAddresses";
 
 fn add_stored_only(spec: &mut Value, recorded: &BTreeMap<String, String>) {
     for path in STORED_ONLY {
@@ -195,6 +197,9 @@ pub(crate) fn settings_body(settings: &ClusterSettings) -> Value {
     }
     if let Some(vip) = settings.vip {
         spec[VIP] = vip.map(|vip| vip.to_string()).unwrap_or_default().into();
+    }
+    if let Some(addresses) = &settings.api_addresses {
+        spec[API_ADDRESSES] = json!(addresses);
     }
     spec
 }
@@ -242,6 +247,9 @@ fn changed_settings(requested: &Value, current: &Value) -> Result<ClusterSetting
                 .ok_or_else(|| invalid(VIP))?,
         )),
     };
+    settings.api_addresses = changed(API_ADDRESSES)
+        .map(|value| serde_json::from_value(value.clone()).map_err(|_| invalid(API_ADDRESSES)))
+        .transpose()?;
     Ok(settings)
 }
 
@@ -259,7 +267,7 @@ const IMMUTABLE: &[(&str, &str)] = &[
 /// Rejects a change to any immutable setting.
 fn check_settings(requested: &Value, current: &Value, path: &str) -> Result<()> {
     if STORED_ONLY.contains(&path)
-        || [AUTOLOCK, ENCRYPTED, VIP].contains(&path)
+        || [AUTOLOCK, ENCRYPTED, VIP, API_ADDRESSES].contains(&path)
         || path == "Name" && requested == "default"
     {
         return Ok(());
@@ -655,6 +663,7 @@ mod tests {
                     encrypted: Some(false),
                     autolock: Some(true),
                     vip: Some(Some(Ipv4Addr::new(10, 0, 0, 100))),
+                    api_addresses: Some(vec!["orc.example.com:6443".parse().unwrap()]),
                     recorded: [("Raft.SnapshotInterval".to_owned(), "5".to_owned())].into(),
                 },
             };

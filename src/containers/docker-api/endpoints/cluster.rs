@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 
 use orc_host::stream::{Bytes, Stream};
-use orc_host::swarm::{InitSpec, JoinTokenSpec, LocalState, ProjectState, QuorumReport};
+use orc_host::swarm::{
+    AddressSpec, InitSpec, JoinTokenSpec, LocalState, ProjectState, QuorumReport,
+};
 
 use crate::client::request::ApiRequest;
 
@@ -26,7 +28,7 @@ endpoints! {
     fn firewall_command() -> Option<String> as json;
 
     POST "/orc/v1/cluster/address" (Admin, Json)
-    fn set_address([&json] spec: &InitSpec) -> SocketAddr as json;
+    fn set_address([&json] spec: &AddressSpec) -> SocketAddr as json;
 
     POST "/orc/v1/cluster/takeover" (Admin, Json)
     fn take_over([member "volumes"] volumes: &[String]) -> Option<InitSpec> as json by clusters::take_over;

@@ -27,6 +27,40 @@ $ for n in $nodes; do echo $n | $n orc config create $n compose >/dev/null; done
 }
 
 #[test]
+fn workers_follow_their_manager_to_a_new_subnet() {
+    move_to_a_new_subnet(
+        &Cluster::new("subnet-1", 1, 2),
+        include_str!("subnet_workers.txt"),
+    );
+}
+
+#[test]
+fn three_managers_find_each_other_in_a_new_subnet() {
+    move_to_a_new_subnet(
+        &Cluster::new("subnet-3", 3, 1),
+        include_str!("subnet_managers.txt"),
+    );
+}
+
+#[test]
+fn managers_in_a_new_subnet_follow_a_recovery() {
+    move_to_a_new_subnet(
+        &Cluster::new("subnet-r", 3, 0),
+        include_str!("subnet_recovered.txt"),
+    );
+}
+
+#[track_caller]
+fn move_to_a_new_subnet(cluster: &Cluster, steps: &str) {
+    let nodes = cluster.node_names().join(" ");
+    let subnet = include_str!("subnet.txt");
+    replay_session(
+        cluster,
+        &format!("$ nodes='{nodes}'\n{HELPERS}{subnet}{steps}"),
+    );
+}
+
+#[test]
 fn worker_reconnects_to_renumbered_sole_manager() {
     let steps = "
 $ nodes='n1 n2'
