@@ -146,6 +146,25 @@ fn helpers_are_found_on_path_and_their_errors_are_shown() {
         let error = pull(path).expect_failure();
         assert!(error.contains(reason), "{error}");
     }
+    let trusting = |helpers: &str| {
+        let variable = format!("ORC_TRUSTED_CREDENTIAL_HELPERS={helpers}");
+        sh(
+            &lab,
+            &format!("{variable} PATH=$PWD/shared:$PATH orc pull {IMAGE}"),
+        )
+    };
+    trusting("/absent:$PWD/shared/docker-credential-cloud").ok();
+    for other in [
+        "$PWD/sdk/docker-credential-cloud",
+        "shared/docker-credential-cloud",
+        "$PWD/shared",
+    ] {
+        let error = trusting(other).expect_failure();
+        assert!(
+            error.contains("ORC_TRUSTED_CREDENTIAL_HELPERS='/"),
+            "{error}"
+        );
+    }
     let expired = "#!/bin/sh\necho token expired; echo run cloud login >&2; exit 1\n";
     write(&lab, "sdk/docker-credential-cloud", expired);
     let error = pull("$PWD/sdk").expect_failure();

@@ -1,7 +1,7 @@
 //! Finds a credential helper that is safe to run (CVE-2025-15558).
 //!
 //! A helper is never taken from the working directory, a relative `PATH` entry, or a location that is
-//! writable by users other than root and the current user.
+//! writable by users other than root and the current user, unless [`TRUSTED_VARIABLE`] names it.
 
 use std::fs::Metadata;
 use std::path::{Path, PathBuf};
@@ -10,6 +10,9 @@ use orc_base::{Context, Error, Result, os};
 
 /// Searched after `PATH`.
 const SYSTEM_DIRECTORIES: [&str; 3] = ["/usr/bin", "/usr/local/bin", "/usr/libexec/docker"];
+/// The absolute paths of helpers that may run whoever can write them, separated as in `PATH`. CI runners and WSL's
+/// Windows drives have directories with mode 0777.
+const TRUSTED_VARIABLE: &str = "ORC_TRUSTED_CREDENTIAL_HELPERS";
 const STICKY: u32 = 0o1000;
 
 /// The location of a credential helper.
@@ -39,9 +42,7 @@ impl Helper {
     pub(crate) fn locate(&self) -> Result<PathBuf> {
         match self {
             Self::Named(name, directories) => search(name, directories),
-            Self::Path(path) if path.is_absolute() => {
-                check_permissions(path, true).map(|()| path.clone())
-            }
+            Self::Path(path) if path.is_absolute() => check(path, true).map(|()| path.clone()),
             Self::Path(path) => Err(Error::denied(format!(
                 "refusing to run credential helper {}: the path must be absolute",
                 path.display()
@@ -74,8 +75,7 @@ fn search(name: &str, directories: &[PathBuf]) -> Result<PathBuf> {
         let system = SYSTEM_DIRECTORIES
             .iter()
             .any(|system| directory == Path::new(system));
-        match check_permissions(&directory, system).and_then(|()| check_permissions(&path, system))
-        {
+        match check(&path, system) {
             Ok(()) => return Ok(path),
             Err(error) => first_error = first_error.or(Some(error.within(&file))),
         }
@@ -87,9 +87,35 @@ fn search(name: &str, directories: &[PathBuf]) -> Result<PathBuf> {
     }))
 }
 
-/// Rejects a path that another user can modify or replace. In a location chosen by the administrator
+/// Rejects a helper that another user can modify or replace, unless the user trusts it.
+fn check(helper: &Path, system: bool) -> Result<()> {
+    // A trusted path may lead through symlinks, but one that others could add to a trusted helper gains no trust.
+    let locate = |path: &Path| {
+        let directory = os::canonicalize(path.parent()?).ok()?;
+        Some(directory.join(path.file_name()?))
+    };
+    let trusted = std::env::var_os(TRUSTED_VARIABLE).unwrap_or_default();
+    let mut trusted = std::env::split_paths(&trusted).filter(|path| path.is_absolute());
+    if locate(helper)
+        .is_some_and(|helper| trusted.any(|path| locate(&path).as_ref() == Some(&helper)))
+    {
+        return Ok(());
+    }
+    for path in helper.parent().into_iter().chain([helper]) {
+        if let Some(writable) = writable_ancestor(path, system)? {
+            return Err(Error::denied(format!(
+                "refusing to run the credential helper: other users can write to {}: fix its owner and mode, or trust the helper with {TRUSTED_VARIABLE}='{}'",
+                writable.display(),
+                helper.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns `path` or an ancestor if another user can modify it. In a location chosen by the administrator
 /// (`system`), directories may be group-writable, as Debian's `/usr/local` is for `staff`.
-fn check_permissions(path: &Path, system: bool) -> Result<()> {
+fn writable_ancestor(path: &Path, system: bool) -> Result<Option<PathBuf>> {
     let context = || format!("locate credential helper {}", path.display());
     for (depth, ancestor) in path
         .canonicalize()
@@ -104,13 +130,10 @@ fn check_permissions(path: &Path, system: bool) -> Result<()> {
         // In a sticky parent, such as /nix/store, only the owner can replace an entry.
         let sticky_parent = depth > 0 && os::mode(&metadata) & STICKY != 0;
         if !owned || (os::mode(&metadata) & forbidden_bits != 0 && !sticky_parent) {
-            return Err(Error::denied(format!(
-                "refusing to run the credential helper: other users can write to {}: fix its owner and mode, or move the helper",
-                ancestor.display()
-            )));
+            return Ok(Some(ancestor.to_owned()));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Whether the group is the user's private group or the admin group. With per-user groups and umask 002, as
