@@ -71,6 +71,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "archive",
             "base",
             "docker-api",
+            "dockerfile",
             "grpc",
             "host",
             "image",
@@ -217,7 +218,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "tls",
         ],
     ),
-    ("terminal", &["base", "compose", "host", "notation"]),
+    (
+        "terminal",
+        &["base", "compose", "dockerfile", "host", "notation"],
+    ),
     (
         "commands",
         &[

@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use orc_dockerfile::syntax::parse;
 use orc_host::image::build::{BuildEvent, BuildStep, StepState};
 use orc_host::stream::Output;
 
@@ -21,7 +22,7 @@ const CONTEXT_LINES: usize = 2;
 pub(crate) struct BuildState {
     /// Indexed by step number.
     pub(crate) steps: Vec<Step>,
-    dockerfile: Option<(String, Vec<String>)>,
+    dockerfile: Option<(String, String)>,
     failed_state: Option<usize>,
 }
 
@@ -67,8 +68,7 @@ impl BuildState {
     pub(crate) fn apply(&mut self, event: &BuildEvent, now: Instant) -> Vec<(Duration, String)> {
         match event {
             BuildEvent::Dockerfile { name, text } => {
-                let lines = text.lines().map(str::to_owned).collect();
-                self.dockerfile = Some((name.clone(), lines));
+                self.dockerfile = Some((name.clone(), text.clone()));
             }
             BuildEvent::Planned(steps) => self.plan(steps),
             BuildEvent::Step { step, state, .. } => return self.set_step_state(*step, state, now),
@@ -166,18 +166,14 @@ impl BuildState {
     }
 
     fn excerpt(&self, line: usize) -> Vec<String> {
-        let Some((name, lines)) = self.dockerfile.as_ref().filter(|_| line > 0) else {
+        let Some((name, source)) = self.dockerfile.as_ref().filter(|_| line > 0) else {
             return Vec::new();
         };
-        let first = line - 1;
+        let (first, lines) = (line - 1, Vec::from_iter(source.lines()));
         if first >= lines.len() {
             return Vec::new();
         }
-        let continued = lines[first..]
-            .iter()
-            .take_while(|line| line.trim_end().ends_with('\\'))
-            .count();
-        let last = (first + continued).min(lines.len() - 1);
+        let last = parse::last_line(source, line) - 1;
         let from = first.saturating_sub(CONTEXT_LINES);
         let to = (last + CONTEXT_LINES).min(lines.len() - 1);
         let separator = "-".repeat(20);

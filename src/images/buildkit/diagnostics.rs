@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use orc_base::Error;
+use orc_dockerfile::syntax::parse;
 use orc_host::image::build::{BuildEvent, StepState};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
@@ -52,7 +53,8 @@ impl Diagnostics {
         let Some((line, message)) = &self.failure else {
             return status(error);
         };
-        let source = json!({"info": self.source(), "ranges": ranges(*line)});
+        let ranges = ranges(*line, parse::last_line(&self.text, *line));
+        let source = json!({"info": self.source(), "ranges": ranges});
         to_grpc_status(&RpcStatus {
             code: Code::Unknown.into(),
             message: message.clone(),
@@ -91,12 +93,12 @@ impl Diagnostics {
             Some((line.trim_matches(':').parse().unwrap_or(0), rule, detail))
         });
         let (line, rule, detail) = parts.unwrap_or((0, "Warning", text));
-        json!({"ruleName": rule, "detail": detail, "location": {"ranges": ranges(line)}})
+        json!({"ruleName": rule, "detail": detail, "location": {"ranges": ranges(line, line)}})
     }
 }
 
-fn ranges(line: usize) -> Value {
-    json!([{"start": {"line": line}, "end": {"line": line}}])
+fn ranges(first: usize, last: usize) -> Value {
+    json!([{"start": {"line": first}, "end": {"line": last}}])
 }
 
 /// Converts `error` to a gRPC status, preserving its details.

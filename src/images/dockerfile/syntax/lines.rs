@@ -17,6 +17,8 @@ use crate::syntax::source::Diagnostic;
 pub(crate) struct Statement {
     /// The 1-based number of its first line.
     pub(crate) line: usize,
+    /// The number of its last line, which may end a heredoc.
+    pub(crate) last_line: usize,
     pub(crate) text: String,
     pub(crate) heredocs: Vec<Heredoc>,
     /// The comments directly above it.
@@ -191,6 +193,7 @@ impl<'a> Reader<'a> {
             }
             statement.comments = std::mem::take(&mut comments);
             self.heredocs(&mut statement);
+            statement.last_line = self.next_line;
             self.result.statements.push(statement);
         }
     }

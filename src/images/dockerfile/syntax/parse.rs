@@ -76,6 +76,13 @@ pub fn custom_frontend(text: &str) -> Option<String> {
     syntax.filter(|syntax| !style::is_dockerfile_frontend(syntax))
 }
 
+/// The number of the last line of the instruction that starts at `line`.
+pub fn last_line(text: &str, line: usize) -> usize {
+    let statements = lines::split(text).statements;
+    let statement = statements.iter().find(|statement| statement.line == line);
+    statement.map_or(line, |statement| statement.last_line)
+}
+
 /// Parses a standalone instruction, such as an `ONBUILD` trigger of a base image or a `--change` option.
 pub fn instruction(text: &str) -> Result<Instruction> {
     if text.len() > MAX_BYTES {
