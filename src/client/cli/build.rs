@@ -124,6 +124,28 @@ impl Build {
                 ));
             }
         }
+        // `docker build` ignores these too.
+        for (flag, set, reason) in [
+            (
+                "--isolation",
+                self.isolation.is_some(),
+                "it only applies to Windows",
+            ),
+            (
+                "--security-opt",
+                !self.security_opt.is_empty(),
+                "use `--allow security.insecure` and `RUN --security=insecure`",
+            ),
+            (
+                "--squash",
+                self.squash,
+                "end the Dockerfile with `FROM scratch` and `COPY --from=… / /` to get a single layer",
+            ),
+        ] {
+            if set {
+                out::warning(&format!("`{flag}` is ignored: {reason}"));
+            }
+        }
         Ok(())
     }
 

@@ -71,17 +71,6 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
         &["--cgroup-parent"],
         "RUN steps run under the daemon's cgroup: limit them with flags such as `--memory` and `--cpu-quota`",
     ),
-    (&["build"], &["--isolation"], "it only applies to Windows"),
-    (
-        &["build"],
-        &["--security-opt"],
-        "use `--allow security.insecure` and `RUN --security=insecure`",
-    ),
-    (
-        &["build"],
-        &["--squash"],
-        "end the Dockerfile with `FROM scratch` and `COPY --from=… / /` to get a single layer",
-    ),
     (
         &["images"],
         &["--tree"],

@@ -152,6 +152,12 @@ pub(crate) struct Build {
     pub(crate) attest: Vec<String>,
     #[arg(long, hide = true)]
     pub(crate) builder: Option<String>,
+    #[arg(long, hide = true)]
+    pub(crate) isolation: Option<String>,
+    #[arg(long, hide = true)]
+    pub(crate) security_opt: Vec<String>,
+    #[arg(long, hide = true)]
+    pub(crate) squash: bool,
     // The context is never uploaded, so there is nothing to compress.
     #[arg(long, hide = true)]
     pub(crate) compress: bool,
