@@ -92,8 +92,11 @@ async fn fetch(
     let image = image.inspect_err(|_| ingest.mark_finished())?;
     if let Some(other) = &image.mismatch {
         progress.report(Progress::message(format!(
-            "WARNING: the image platform ({other}) does not match the host platform ({})",
-            Platform::host()
+            "WARNING: the image platform ({other}) does not match {}",
+            platform.map_or_else(
+                || format!("the host platform ({})", Platform::host()),
+                |wanted| format!("the specified platform ({wanted})")
+            )
         )));
     }
     let target = image.target.clone();

@@ -36,7 +36,7 @@ pub struct Resolved {
     pub mismatch: Option<Platform>,
 }
 
-/// Resolves an image. An explicit `platform` is enforced; `None` prefers the host's.
+/// Resolves an image. `platform` selects from an index; the default is the host's.
 pub async fn resolve(
     session: &Session,
     store: &Store,
@@ -58,7 +58,7 @@ pub async fn resolve(
     let config = ConfigFile::parse(&config_bytes)
         .context(|| format!("image config {}", manifest.config.digest.short()))?;
     check_layers(&manifest, &config)?;
-    let mismatch = check_platform(&config, &wanted, platform.is_some())?;
+    let mismatch = check_platform(&config, &wanted)?;
     Ok(Resolved {
         target,
         digest: fetched.digest,
@@ -173,13 +173,9 @@ fn check_layers(manifest: &Manifest, config: &ConfigFile) -> Result<()> {
     Ok(())
 }
 
-/// An image without an index may be for any platform. A mismatch is an error if the platform was explicit,
-/// and otherwise a warning, because an emulator may run the image.
-fn check_platform(
-    config: &ConfigFile,
-    wanted: &Platform,
-    is_explicit: bool,
-) -> Result<Option<Platform>> {
+/// An image without an index may be for any platform. Returns it if it is for another CPU, which is no error, as in
+/// Docker: an emulator may run the image, and a build may only copy from it.
+fn check_platform(config: &ConfigFile, wanted: &Platform) -> Result<Option<Platform>> {
     let image = config.platform();
     if !image.os.is_empty() && image.os != wanted.os {
         return Err(Error::not_found(format!(
@@ -190,12 +186,5 @@ fn check_platform(
         return Ok(None);
     }
     // Many ARM images do not specify a variant.
-    let same = image.architecture == wanted.architecture;
-    match (is_explicit, same) {
-        (_, true) => Ok(None),
-        (false, false) => Ok(Some(image)),
-        (true, false) => Err(Error::not_found(format!(
-            "no matching manifest for {wanted}; the image platform is {image}"
-        ))),
-    }
+    Ok((image.architecture != wanted.architecture).then_some(image))
 }
