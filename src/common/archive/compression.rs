@@ -88,6 +88,32 @@ impl Compression {
         })
     }
 
+    /// Like [`Self::decoder_with_limit`], but bytes after the last complete gzip member or bzip2 stream end the
+    /// data, as for gzip(1). bsdtar pads its output to whole blocks when it writes to a pipe.
+    pub(crate) fn decoder_ignoring_trailer<'r>(
+        self,
+        reader: impl BufRead + Send + 'r,
+        window_log: u32,
+    ) -> Result<Box<dyn Read + Send + 'r>> {
+        use bzip2::bufread::BzDecoder;
+        use flate2::bufread::GzDecoder;
+        Ok(match self {
+            Self::Gzip => Box::new(Members {
+                current: Some(GzDecoder::new(reader)),
+                first_byte: 0x1f,
+                open: GzDecoder::new,
+                close: GzDecoder::into_inner,
+            }),
+            Self::Bzip2 => Box::new(Members {
+                current: Some(BzDecoder::new(reader)),
+                first_byte: b'B',
+                open: BzDecoder::new,
+                close: BzDecoder::into_inner,
+            }),
+            Self::None | Self::Zstd | Self::Xz => self.decoder_with_limit(reader, window_log)?,
+        })
+    }
+
     /// The name used in error messages.
     pub fn name(self) -> &'static str {
         match self {
@@ -107,6 +133,31 @@ impl Compression {
             Self::Gzip => "application/vnd.oci.image.layer.v1.tar+gzip",
             Self::Zstd => "application/vnd.oci.image.layer.v1.tar+zstd",
         }
+    }
+}
+
+/// Decodes concatenated members for as long as the next byte starts one.
+struct Members<D, R> {
+    current: Option<D>,
+    first_byte: u8,
+    open: fn(R) -> D,
+    close: fn(D) -> R,
+}
+
+impl<D: Read, R: BufRead> Read for Members<D, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        while let Some(member) = &mut self.current {
+            let count = member.read(buffer)?;
+            if count > 0 || buffer.is_empty() {
+                return Ok(count);
+            }
+            if let Some(mut rest) = self.current.take().map(self.close)
+                && rest.fill_buf()?.first() == Some(&self.first_byte)
+            {
+                self.current = Some((self.open)(rest));
+            }
+        }
+        Ok(0)
     }
 }
 

@@ -15,6 +15,8 @@ pub struct NamedPath {
     pub path: PathBuf,
     /// Has no leading slash.
     pub archive_name: PathBuf,
+    /// Whether a regular file is archived without its contents.
+    pub is_emptied: bool,
 }
 
 /// Decides whether to archive the file with this index in a list, from what has its path when its turn comes.

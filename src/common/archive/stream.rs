@@ -62,7 +62,19 @@ pub fn with_uncompressed<T>(
     work: impl FnOnce(&mut UncompressedReader) -> Result<T>,
 ) -> Result<T> {
     let source = BufReader::with_capacity(CHUNK_BYTES, source);
-    let (output, _) = decode_for(source, limits, monitor, None, channel(), work)?;
+    let (output, _) = decode_for(source, limits, monitor, None, false, channel(), work)?;
+    Ok(output)
+}
+
+/// Like [`with_uncompressed`], but ignores what follows complete gzip or bzip2 data.
+pub fn with_uncompressed_ignoring_trailer<T>(
+    source: impl Read + Send,
+    limits: &Limits,
+    monitor: &StreamMonitor,
+    work: impl FnOnce(&mut UncompressedReader) -> Result<T>,
+) -> Result<T> {
+    let source = BufReader::with_capacity(CHUNK_BYTES, source);
+    let (output, _) = decode_for(source, limits, monitor, None, true, channel(), work)?;
     Ok(output)
 }
 
@@ -78,7 +90,7 @@ pub fn with_uncompressed_hashed<T>(
     let recycler = buffers.0.clone();
     std::thread::scope(|scope| {
         let hash = spawn(scope, "hash", move || hash(&to_hash, &recycler))?;
-        let decoded = decode_for(source, limits, monitor, Some(hash_in), buffers, work);
+        let decoded = decode_for(source, limits, monitor, Some(hash_in), false, buffers, work);
         let (digest, bytes) = hash.join().map_err(|_| thread_panicked())?;
         let (output, compression) = decoded?;
         let summary = StreamSummary {
@@ -95,6 +107,7 @@ fn decode_for<T>(
     limits: &Limits,
     monitor: &StreamMonitor,
     hash: Option<SyncSender<Chunk>>,
+    ignores_trailer: bool,
     (recycler, recycled): (Sender<Vec<u8>>, Receiver<Vec<u8>>),
     work: impl FnOnce(&mut UncompressedReader) -> Result<T>,
 ) -> Result<(T, Compression)> {
@@ -107,6 +120,7 @@ fn decode_for<T>(
                 out: &chunks_in,
                 hash: hash.as_ref(),
                 recycled: &recycled,
+                ignores_trailer,
             };
             decoder.run(source)
         })?;
@@ -160,6 +174,7 @@ struct DecodeThread<'a> {
     out: &'a SyncSender<Result<Chunk>>,
     hash: Option<&'a SyncSender<Chunk>>,
     recycled: &'a Receiver<Vec<u8>>,
+    ignores_trailer: bool,
 }
 
 impl DecodeThread<'_> {
@@ -186,6 +201,8 @@ impl DecodeThread<'_> {
                 &mut window,
                 &self.monitor.cancelled,
             )?)
+        } else if self.ignores_trailer {
+            compression.decoder_ignoring_trailer(source, window.log())?
         } else {
             compression.decoder_with_limit(source, window.log())?
         };

@@ -50,6 +50,7 @@ fn both_pack_ordinary_files_to_the_same_bytes() {
     let files = ["a", "gone", "a/secret", "a/secret/gone", "a/relative"].map(|name| NamedPath {
         path: tree.path().join(name),
         archive_name: name.into(),
+        is_emptied: false,
     });
     let all = packed!(pack_files(&files, &|_, _| true));
     let some = packed!(pack_files(&files, &|index, _| {

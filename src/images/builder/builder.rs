@@ -134,6 +134,7 @@ impl Builder {
                 step_permits: Semaphore::new(cpu_count()),
                 views: Mutex::new(HashMap::new()),
                 mount_paths: Mutex::new(HashMap::new()),
+                used_caches: Mutex::default(),
                 ingest: ingest.clone(),
             });
             let input = match cached_input.take() {

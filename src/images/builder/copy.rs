@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A target with a trailing slash is created as a directory first. Existing subdirectories keep their
-//! contents and take the metadata of their source; the target itself keeps its metadata. All access is
+//! contents and take the metadata of their source; the target itself takes only the time. All access is
 //! descriptor-relative, and an existing symlink in the image is replaced, never followed.
 
 pub(crate) mod copy_input;
@@ -29,7 +29,7 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
 
-use orc_archive::linux::attributes::set_xattrs;
+use orc_archive::linux::attributes::{DEFAULT_ACL, set_xattr, set_xattrs};
 use orc_archive::linux::metadata;
 use orc_archive::stream::read_full;
 use orc_base::{Context, Error, Result};
@@ -40,13 +40,16 @@ use crate::copy::deferred::Deferred;
 use crate::copy::owner::Ids;
 use crate::executor::cancel::CancelToken;
 use crate::source::entry::{Entry, FileStamp, Kind, Meta};
-use crate::source::view::{View, file_type_at, open_no_symlinks};
+use crate::source::view::{View, file_type_at, open_no_symlinks, relative};
 use orc_dockerfile::chmod::Chmod;
 
 /// Files smaller than this are copied with one read and one write.
 const SMALL_FILE_BYTES: usize = 256 << 10;
 /// The unit of `st_blocks` (stat(3type)), independent of the file system's block size.
 const STAT_BLOCK: u64 = 512;
+const DIRECTORY: OFlags = OFlags::RDONLY
+    .union(OFlags::DIRECTORY)
+    .union(OFlags::NOFOLLOW);
 
 /// A file to copy, or a directory with its selected descendants.
 #[derive(Debug)]
@@ -123,17 +126,22 @@ impl<'a> Copier<'a> {
                 self.copy_entry(view, &from, entry, &to)?;
                 continue;
             }
-            if self.create_directory(&to)? && defer {
+            let is_new = self.create_directory(&to)?;
+            if is_new && defer {
                 let (inside, after) =
                     rest.split_at(rest.partition_point(|next| next.path.starts_with(&entry.path)));
                 deferred.insert(to.clone(), inside);
                 rest = after;
             }
-            directories.push((from, to, entry));
+            directories.push((from, to, entry, is_new));
         }
         // Done last and deepest first, because creating an entry changes its directory's mtime.
-        for (from, to, entry) in directories.iter().rev() {
-            self.copy_directory_metadata(view, from, to, entry)?;
+        for (from, to, entry, is_new) in directories.iter().rev() {
+            self.copy_directory_metadata(view, from, to, entry, *is_new)?;
+        }
+        // A root has no time of its own.
+        if source.path.file_name().is_some() {
+            rustix::fs::futimens(self.open_directory(&to)?, &times(&source.entry.meta))?;
         }
         Ok((!deferred.is_empty()).then(|| Deferred {
             view,
@@ -155,23 +163,35 @@ impl<'a> Copier<'a> {
             false => target.parent().unwrap_or(Path::new("/")),
         };
         let ancestor = target::resolve(self.root, ancestor)?;
-        target::create_directories(self.root, &ancestor, self.owner)?;
+        self.create_parents(&ancestor)?;
         let to = target::resolve(self.root, target)?;
         let existing = target::file_type(self.root, &to)?;
         match (source.entry.is_directory(), existing) {
             (true, Some(FileType::Directory)) => Ok(to),
             (true, Some(_)) => Err(not_a_directory(&to)),
             (true, None) => {
-                target::create_directories(self.root, &to, self.owner)?;
+                self.create_parents(&to)?;
                 Ok(to)
             }
             (false, Some(FileType::Directory)) => Ok(to.join(&source.name)),
             (false, _) => {
                 let parent_path = to.parent().unwrap_or(Path::new(""));
-                target::create_directories(self.root, parent_path, self.owner)?;
+                self.create_parents(parent_path)?;
                 Ok(to)
             }
         }
+    }
+
+    fn create_parents(&self, path: &Path) -> Result<()> {
+        let mode = match self.chmod {
+            Some(Chmod::Absolute(mode)) => *mode,
+            Some(Chmod::Symbolic(_)) | None => target::IMPLICIT_DIR_MODE,
+        };
+        target::create_directories(self.root, path, self.owner, mode)
+    }
+
+    fn open_directory(&self, path: &Path) -> Result<OwnedFd> {
+        open_no_symlinks(self.root.as_fd(), path, DIRECTORY)
     }
 
     /// Opens the parent directory of `path`, and returns it with the file name.
@@ -225,20 +245,33 @@ impl<'a> Copier<'a> {
         from: &Path,
         to: &Path,
         entry: &Entry,
+        is_new: bool,
     ) -> Result<()> {
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW;
-        let dest = open_no_symlinks(self.root.as_fd(), to, flags)?;
-        self.set_ownership_and_mode(&dest, &entry.meta, true)?;
-        if let Ok(source) = view.open(from, flags) {
-            set_xattrs(dest.as_fd(), &metadata::xattrs(source.as_fd())?)?;
+        let dest = self.open_directory(to)?;
+        if entry.is_implied && !is_new {
+            return Ok(rustix::fs::fchmod(
+                &dest,
+                Mode::from_raw_mode(entry.meta.mode),
+            )?);
         }
-        rustix::fs::futimens(&dest, &times(&entry.meta))?;
+        self.set_ownership_and_mode(&dest, &entry.meta, true)?;
+        if let Ok(source) = view.open(from, DIRECTORY) {
+            let attributes = view.xattrs(source)?;
+            set_xattrs(dest.as_fd(), &attributes)?;
+            if let Some((name, acl)) = attributes.iter().find(|(name, _)| name == DEFAULT_ACL) {
+                set_xattr(dest.as_fd(), name, acl)?;
+            }
+        }
+        if !entry.is_implied {
+            rustix::fs::futimens(&dest, &times(&entry.meta))?;
+        }
         Ok(())
     }
 
     fn copy_entry(&mut self, view: &View, from: &Path, entry: &Entry, to: &Path) -> Result<()> {
         let copied = match &entry.kind {
             Kind::File => self.copy_file(view, from, entry, to),
+            Kind::Emptied => self.create_empty_file(entry, to),
             Kind::Symlink(text) => self.copy_symlink(text, entry, to),
             Kind::Node(kind) => self.copy_node(*kind, entry, to),
             Kind::Directory => self.create_directory(to).map(drop),
@@ -262,10 +295,16 @@ impl<'a> Copier<'a> {
         if FileStamp::from_stat(&stat) != *version {
             self.changed_file.get_or_insert_with(|| from.to_owned());
         }
-        let attributes = metadata::xattrs(source.as_fd())?;
+        let attributes = view.xattrs(&source)?;
         self.set_ownership_and_mode(&dest, &entry.meta, false)?;
         set_xattrs(dest.as_fd(), &attributes)?;
         rustix::fs::futimens(&dest, &times(&entry.meta)).context(|| "set timestamps")
+    }
+
+    fn create_empty_file(&mut self, entry: &Entry, to: &Path) -> Result<()> {
+        let dest = self.create_file(to)?;
+        self.set_ownership_and_mode(&dest, &entry.meta, false)?;
+        Ok(rustix::fs::futimens(&dest, &times(&entry.meta))?)
     }
 
     fn create_file(&mut self, to: &Path) -> Result<File> {
@@ -363,6 +402,24 @@ impl<'a> Copier<'a> {
         self.chmod
             .map_or(meta.mode, |chmod| chmod.apply(meta.mode, is_directory))
     }
+}
+
+/// Copies `source` to `to` in the host's `directory`. A directory gets its own owner and mode too, as its last change.
+pub(crate) fn copy_whole(
+    view: &View,
+    source: &CopySource,
+    directory: &Path,
+    to: &Path,
+    cancel: &CancelToken,
+) -> Result<()> {
+    let root = Root::open(directory)?;
+    let mut copier = Copier::new(&root, None, None, cancel);
+    copier.copy(view, source, to, false)?;
+    if source.entry.is_directory() {
+        let top = copier.open_directory(relative(to))?;
+        copier.set_ownership_and_mode(top, &source.entry.meta, true)?;
+    }
+    Ok(())
 }
 
 /// Copies only the data extents, preserving holes.

@@ -2,6 +2,7 @@
 //!
 //! The first failure cancels all other steps, and a final state is reported for each.
 
+pub(crate) mod cache_mounts;
 pub(crate) mod cancel;
 pub(crate) mod mounts;
 pub(crate) mod shared;
@@ -22,8 +23,8 @@ use crate::executor::shared::BuildState;
 use crate::executor::step_copy::Tree;
 use crate::executor::step_run::StepFailure;
 use crate::rootfs::layer_chain::LayerChain;
-use crate::source::session;
 use crate::source::view::View;
+use crate::source::{contexts, session};
 use orc_dockerfile::graph::{Copy, CopyFrom, Mount, Op, Plan, Source, Step, StepId};
 
 /// The resolved file system of each source in a plan.
@@ -133,9 +134,11 @@ fn step_location(shared: &BuildState, step: &Step) -> String {
         .dockerfile_name
         .get()
         .map_or("Dockerfile", String::as_str);
-    match step.line {
-        0 => step.text.clone(),
-        line => format!("{name}:{line}: {}", step.text),
+    match (step.line, &step.op) {
+        (0, _) => step.text.clone(),
+        // The error of a process quotes its command.
+        (line, Op::Run(_)) => format!("{name}:{line}"),
+        (line, _) => format!("{name}:{line}: {}", step.text),
     }
 }
 
@@ -228,6 +231,12 @@ impl Job {
         };
         if let (Some(ContextSource::Session(name)), Tree::Context(view)) = (context, tree.clone()) {
             tree = Tree::Context(Arc::new(self.transfer(name, &view).await?));
+        }
+        if let Tree::Context(view) = &tree
+            && context.is_some_and(contexts::is_client_directory)
+        {
+            view.paths_read
+                .get_or_init(|| session::paths_read(&self.plan, self.id));
         }
         self.shared.report_state(number, StepState::Done);
         Ok(Outcome::Source(tree))

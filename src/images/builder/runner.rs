@@ -62,6 +62,7 @@ pub enum StepMount {
     Tmpfs {
         target: String,
         size_bytes: Option<u64>,
+        readonly: bool,
     },
     /// A new socket that forwards to an ssh-agent(1) while the command runs.
     Agent {

@@ -5,6 +5,7 @@ pub(crate) mod entry;
 pub(crate) mod git;
 pub(crate) mod input;
 pub(crate) mod layout;
+pub(crate) mod links;
 pub(crate) mod regular_file;
 pub(crate) mod resolve;
 pub(crate) mod session;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+use orc_archive::linux::metadata;
 use orc_archive::linux::walk::{self, Visitor, WalkAction, WalkEntry};
 use orc_archive::pipe::blocking;
 use orc_base::{Error, Result};
@@ -146,6 +147,16 @@ impl Visitor for Collector<'_> {
             }
             _ => {}
         }
+        let xattrs = match (entry.directory, entry.kind()) {
+            (Some(directory), _) => metadata::xattrs(directory)?,
+            (None, FileType::RegularFile) => match metadata::open_file(entry.parent, entry.name)? {
+                Some((file, _)) => metadata::xattrs(file.as_fd())?,
+                None => Vec::new(),
+            },
+            (None, _) => Vec::new(),
+        };
+        let named = |(name, value)| Some((String::from_utf8(name).ok()?, value));
+        stat.xattrs = xattrs.into_iter().filter_map(named).collect();
         self.stats.push(stat);
         Ok(WalkAction::Enter)
     }

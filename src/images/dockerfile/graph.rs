@@ -148,7 +148,7 @@ pub enum Mount {
     },
     /// A directory that persists across builds.
     Cache {
-        /// Defaults to the target path.
+        /// Defaults to the target path. Mounts are one cache if they agree in this and in what seeds them.
         id: String,
         /// The filesystem that seeds a new cache.
         from: Option<StepId>,
@@ -167,6 +167,7 @@ pub enum Mount {
         target: String,
         /// `None` means unlimited.
         size_bytes: Option<u64>,
+        readonly: bool,
     },
     /// A secret, exposed as a file, an environment variable or both.
     Secret {
@@ -182,7 +183,7 @@ pub enum Mount {
         /// The file's UID and GID.
         owner: (u32, u32),
     },
-    /// An ssh-agent(1) socket. Also sets `SSH_AUTH_SOCK`.
+    /// An ssh-agent(1) socket. The first is the default of `SSH_AUTH_SOCK` in [`Run::env`].
     Ssh {
         id: String,
         target: String,
@@ -228,6 +229,8 @@ pub enum CopyFrom {
         /// the base directory, and the part after it is a pattern whose parent directories are preserved.
         paths: Vec<String>,
     },
+    /// The root of a stage without files.
+    Empty,
     /// Heredocs, created with mode 0644.
     Inline(Vec<InlineFile>),
     /// A URL that `ADD` downloads.

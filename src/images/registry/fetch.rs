@@ -173,13 +173,13 @@ fn request_error(error: reqwest::Error) -> Error {
     Error::unavailable(format!("{error}: {}", root_cause(&error)))
 }
 
-/// The last segment of the URL's path.
+/// The last segment of the URL's decoded path.
 fn file_name(url: &Url) -> String {
-    let last = url.path_segments().and_then(|mut parts| parts.next_back());
-    match last {
-        None | Some("" | "." | "..") => "__unnamed__".into(),
-        Some(name) => name.to_owned(),
-    }
+    let path = orc_base::url::decode(url.path()).unwrap_or_else(|_| url.path().to_owned());
+    let last = std::path::Path::new(&path).file_name();
+    last.map_or("__unnamed__".into(), |name| {
+        name.to_string_lossy().into_owned()
+    })
 }
 
 async fn write_to_file(
@@ -227,8 +227,10 @@ mod tests {
             ("http://a/b/c.tar.gz?x=1", "c.tar.gz"),
             ("http://a/", "__unnamed__"),
             ("http://a", "__unnamed__"),
-            ("http://a/b/", "__unnamed__"),
-            ("http://a/x/..%2f..%2fetc", "..%2f..%2fetc"),
+            ("http://a/b/", "b"),
+            ("http://a/my%20app%2B1.jar", "my app+1.jar"),
+            ("http://a/x%2f..", "__unnamed__"),
+            ("http://a/x/..%2f..%2fetc", "etc"),
         ] {
             assert_eq!(file_name(&Url::parse(url).unwrap()), expected, "{url}");
         }

@@ -18,7 +18,13 @@ use orc_notation::glob::{self, Glob};
 const MAX_SYMLINKS: usize = 40;
 
 /// Entries by their relative path, so parents come first.
-pub(super) type Listing = BTreeMap<PathBuf, Metadata>;
+pub(super) type Listing = BTreeMap<PathBuf, Listed>;
+
+pub(super) struct Listed {
+    pub(super) metadata: Metadata,
+    /// Whether the contents of a file stay behind; see [`Ignore::omits`].
+    pub(super) is_emptied: bool,
+}
 
 /// The entries below `root` that the patterns `paths` lead to, except those that `ignore` excludes. No patterns
 /// select everything.
@@ -130,7 +136,7 @@ impl Lister<'_> {
     /// Adds everything below `top`, or what `pattern` matches.
     fn add_contents(&mut self, top: &Path, pattern: Option<&Glob>) -> Result<()> {
         let is_match = |name: &str| pattern.is_none_or(|pattern| pattern.matches_or_parent(name));
-        let mut pending = vec![(top.to_owned(), self.ignore.excludes(&os::to_slash(top)))];
+        let mut pending = vec![(top.to_owned(), self.ignore.omits(&os::to_slash(top)))];
         while let Some((directory, is_searched)) = pending.pop() {
             for name in self.read_names(&directory, is_searched)? {
                 let path = directory.join(name);
@@ -143,7 +149,7 @@ impl Lister<'_> {
                 let Some(metadata) = self.stat(&path)? else {
                     continue;
                 };
-                let is_included = is_match(&name) && !self.ignore.excludes(&name);
+                let is_included = is_match(&name) && !self.ignore.omits(&name);
                 if metadata.is_dir() {
                     pending.push((path.clone(), !is_included));
                 }
@@ -163,7 +169,14 @@ impl Lister<'_> {
         {
             self.add(parent, metadata)?;
         }
-        self.entries.insert(path.to_owned(), metadata);
+        let is_emptied = metadata.is_file() && self.ignore.excludes(&os::to_slash(path));
+        self.entries.insert(
+            path.to_owned(),
+            Listed {
+                metadata,
+                is_emptied,
+            },
+        );
         Ok(())
     }
 
@@ -182,7 +195,7 @@ impl Lister<'_> {
     /// `None` if the entry is gone, cannot be sent, or is excluded with all that it may contain.
     fn stat(&self, path: &Path) -> Result<Option<Metadata>> {
         let name = os::to_slash(path);
-        let is_excluded = self.ignore.excludes(&name);
+        let is_excluded = self.ignore.omits(&name);
         if is_excluded && !self.ignore.may_contain_included(&name) {
             return Ok(None);
         }

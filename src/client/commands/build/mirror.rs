@@ -16,7 +16,7 @@ use orc_base::{Name, Result, Time, os};
 use orc_docker_api::storage::{MAX_MIRROR_ENTRIES, MirrorUpdate, Storage};
 use orc_host::stream::{Bytes, Stream};
 
-use crate::build::listing::{Listing, with_hint};
+use crate::build::listing::{Listed, Listing, with_hint};
 
 /// Timestamps are coarse, so a file that changed this recently could change again and keep them.
 const RACY_WINDOW: Duration = Duration::from_secs(2);
@@ -91,14 +91,20 @@ fn entries(listing: &Listing, now: Time) -> Vec<ContextEntry> {
     for path in listing.keys() {
         path.hash(contents.entry(path.parent()).or_default());
     }
-    let entry = |(path, metadata): (&PathBuf, &Metadata)| {
+    let entry = |(path, listed): (&PathBuf, &Listed)| {
         let mut hasher = contents
             .get(&Some(path.as_path()))
             .cloned()
             .unwrap_or_default();
-        let stamp = Stamp::of(metadata);
+        let stamp = Stamp::of(&listed.metadata);
         let is_reliable = stamp.is_reliable(now);
-        (path, stamp, (!is_reliable).then_some(now)).hash(&mut hasher);
+        (
+            path,
+            stamp,
+            listed.is_emptied,
+            (!is_reliable).then_some(now),
+        )
+            .hash(&mut hasher);
         ContextEntry {
             path: path.clone(),
             stamp,
@@ -136,7 +142,7 @@ pub(super) fn difference(
     entries.retain(|entry| needed.contains(&entry.path));
     let announce = |entry: &ContextEntry| Some((os::to_slash(entry.path.to_str()?), entry.version));
     let added = entries.iter().map(announce).collect::<Option<_>>()?;
-    let files = named_paths(root, entries.iter().map(|entry| &entry.path));
+    let files = named_paths(root, listing, entries.iter().map(|entry| &entry.path));
     // The daemon notices what is missing, and asks again.
     let accept = move |index: usize, found: &Metadata| entries[index].accepts(&Stamp::of(found));
     let tar = local::pack_accepted_files(files, Box::new(accept));
@@ -163,13 +169,18 @@ pub(super) async fn send(
 
 /// Archives all of a listing, as it is by then.
 pub(super) fn pack_all(root: &Path, listing: &Listing) -> Stream<Bytes> {
-    local::pack_files(named_paths(root, listing.keys()))
+    local::pack_files(named_paths(root, listing, listing.keys()))
 }
 
-fn named_paths<'a>(root: &Path, paths: impl Iterator<Item = &'a PathBuf>) -> Vec<NamedPath> {
+fn named_paths<'a>(
+    root: &Path,
+    listing: &Listing,
+    paths: impl Iterator<Item = &'a PathBuf>,
+) -> Vec<NamedPath> {
     let named = |path: &PathBuf| NamedPath {
         path: root.join(path),
         archive_name: path.clone(),
+        is_emptied: listing[path].is_emptied,
     };
     paths.map(named).collect()
 }

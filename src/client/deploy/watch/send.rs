@@ -55,6 +55,7 @@ fn archive(sync: &Sync) -> Stream<Bytes> {
     let entries = sync.files.iter().map(|(destination, path)| NamedPath {
         path: path.clone(),
         archive_name: PathBuf::from(destination.trim_start_matches('/')),
+        is_emptied: false,
     });
     local::pack_files(entries.collect())
 }

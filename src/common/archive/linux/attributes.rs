@@ -114,6 +114,25 @@ pub fn is_allowed_xattr(name: &[u8]) -> bool {
     user || name == b"security.capability"
 }
 
+/// Selects extended attributes by name.
+pub type XattrFilter = fn(&[u8]) -> bool;
+
+/// What the files of an image keep. The ACLs of any other file refer to users of the host.
+pub fn is_image_xattr(name: &[u8]) -> bool {
+    is_allowed_xattr(name) || name == ACCESS_ACL || name == DEFAULT_ACL
+}
+
+/// Removes the ACLs that a new directory has inherited from the host, so that no image gets them.
+pub fn remove_acls(directory: &std::path::Path) -> Result<()> {
+    for name in [ACCESS_ACL, DEFAULT_ACL] {
+        match rustix::fs::removexattr(directory, OsStr::from_bytes(name)) {
+            Ok(()) | Err(Errno::NODATA | Errno::OPNOTSUPP) => {}
+            Err(errno) => return Err(errno).context(|| "remove the inherited ACL"),
+        }
+    }
+    Ok(())
+}
+
 /// Whether an attribute has the same meaning on another host. Security labels and signatures do not.
 pub(crate) fn is_portable_xattr(name: &[u8]) -> bool {
     !name.starts_with(b"security.") || name == b"security.capability" || name == b"security.NTACL"
@@ -139,8 +158,7 @@ pub(crate) fn restore_xattrs(
     Ok(())
 }
 
-/// Sets the allowed extended attributes and the access ACL. ACLs are unpacked but never packed, because those
-/// in a build context or the data root refer to users of the host.
+/// Sets the allowed extended attributes and the access ACL.
 pub fn set_xattrs(file: BorrowedFd<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) -> Result<()> {
     xattrs
         .iter()

@@ -18,6 +18,7 @@ use orc_base::{Error, Result, Time};
 use orc_linux::userns::IdMaps;
 
 use crate::entry::{Entry, EntryKind};
+use crate::linux::attributes::{XattrFilter, is_allowed_xattr};
 use crate::linux::metadata;
 use crate::linux::walk::WalkEntry;
 use crate::sparse::{Extent, SparseMap};
@@ -53,6 +54,7 @@ pub struct ArchiveBuilder<'o> {
     exact: bool,
     /// For a copy that a later pass corrects.
     pad_shrunk_files: bool,
+    keeps_xattr: XattrFilter,
 }
 
 impl<'o> ArchiveBuilder<'o> {
@@ -68,6 +70,7 @@ impl<'o> ArchiveBuilder<'o> {
             ids: None,
             exact: false,
             pad_shrunk_files: false,
+            keeps_xattr: is_allowed_xattr,
         }
     }
 
@@ -89,6 +92,11 @@ impl<'o> ArchiveBuilder<'o> {
         self
     }
 
+    /// Selects the extended attributes of the next entries, and returns the previous selection.
+    pub fn keep_xattrs(&mut self, keeps: XattrFilter) -> XattrFilter {
+        std::mem::replace(&mut self.keeps_xattr, keeps)
+    }
+
     fn header(&self, name: Vec<u8>, kind: EntryKind, stat: &Stat) -> Header {
         let mut header = metadata::header(name, kind, stat, self.clamp);
         if self.exact {
@@ -101,7 +109,7 @@ impl<'o> ArchiveBuilder<'o> {
         if self.exact {
             metadata::all_xattrs(file)
         } else {
-            metadata::xattrs(file)
+            metadata::selected_xattrs(file, self.keeps_xattr)
         }
     }
 

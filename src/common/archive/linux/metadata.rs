@@ -12,7 +12,7 @@ use orc_base::{Context, Error, Result, Time};
 
 use crate::entry::{Device, EntryKind};
 use crate::limits::{MAX_SPARSE_EXTENTS, MAX_XATTRS};
-use crate::linux::attributes::{is_allowed_xattr, is_portable_xattr};
+use crate::linux::attributes::{XattrFilter, is_allowed_xattr, is_portable_xattr};
 use crate::sparse::{Extent, SparseMap};
 use crate::writer::Header;
 
@@ -78,6 +78,14 @@ pub fn open_file(parent: BorrowedFd<'_>, name: &CStr) -> Result<Option<(File, St
 
 /// The extended attributes that an archive preserves, sorted by name.
 pub fn xattrs(file: BorrowedFd<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    selected_xattrs(file, is_allowed_xattr)
+}
+
+/// Like [`xattrs`], with another selection of names.
+pub fn selected_xattrs(
+    file: BorrowedFd<'_>,
+    keeps: XattrFilter,
+) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut names = xattr_names(file)?;
     if let Some(marker) = names
         .iter()
@@ -88,7 +96,7 @@ pub fn xattrs(file: BorrowedFd<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
             marker.escape_ascii()
         )));
     }
-    names.retain(|attribute| is_allowed_xattr(attribute));
+    names.retain(|attribute| keeps(attribute));
     xattr_values(file, names)
 }
 

@@ -131,6 +131,11 @@ fn add_file(
     let Some((stat, directory)) = walk::stat_entry(parent.as_fd(), &name)? else {
         return Ok(());
     };
+    if file.is_emptied && rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file() {
+        let (mut stat, name) = (stat, file.archive_name.as_os_str().as_bytes());
+        stat.st_nlink = 1;
+        return builder.add_without_data(&stat, name.to_vec(), crate::entry::EntryKind::File(0));
+    }
     let entry = WalkEntry {
         path: &file.archive_name,
         parent: parent.as_fd(),

@@ -111,6 +111,8 @@ pub struct Unpacker {
     /// Set when restoring a backup; see [`Unpacker::exact`].
     exact: bool,
     keeps_zeros: bool,
+    /// Whether an entry for the root directory is ignored.
+    keeps_root: bool,
     entries: u64,
     /// Received so far.
     compressed_bytes: u64,
@@ -150,6 +152,7 @@ impl Unpacker {
     ) -> Self {
         Self {
             root,
+            keeps_root: options.is_some(),
             options,
             limits,
             parents: ParentCache::default(),
@@ -170,8 +173,15 @@ impl Unpacker {
     /// Also restores the root directory and all extended attributes, and does not turn zeros into holes.
     #[must_use]
     pub fn exact(mut self) -> Self {
-        self.exact = true;
+        (self.exact, self.keeps_root) = (true, false);
         self.keeping_zeros(true)
+    }
+
+    /// Leaves the attributes of the root directory as they are.
+    #[must_use]
+    pub fn keeping_root(mut self) -> Self {
+        self.keeps_root = true;
+        self
     }
 
     /// Whether runs of zeros are written instead of becoming holes.
@@ -287,8 +297,7 @@ impl Unpacker {
                 "cannot replace the root directory with a non-directory",
             ));
         }
-        if self.options.is_some() && !self.exact {
-            // The destination already exists and keeps its attributes.
+        if self.keeps_root {
             return Ok(());
         }
         self.has_root = true;

@@ -20,11 +20,20 @@ pub(crate) fn pack_files(
     out: &mut dyn Write,
 ) -> Result<()> {
     let mut packer = Packer::new(out, Some((0, 0)), None);
-    for (index, NamedPath { path, archive_name }) in files.iter().enumerate() {
+    for (
+        index,
+        NamedPath {
+            path,
+            archive_name,
+            is_emptied,
+        },
+    ) in files.iter().enumerate()
+    {
         let context = || path.display().to_string();
         let mut found = lstat(path)?;
         let file = found
             .as_ref()
+            .filter(|_| !is_emptied)
             .and_then(|found| open(path, found))
             .transpose()
             .context(context)?;
@@ -197,7 +206,7 @@ impl<'o> Packer<'o> {
         } else if metadata.is_symlink() {
             EntryKind::Symlink(os::to_slash(path.read_link()?).into())
         } else if metadata.is_file() {
-            EntryKind::File(metadata.len())
+            EntryKind::File(file.as_ref().map_or(0, |_| metadata.len()))
         } else {
             return Ok(());
         };

@@ -266,7 +266,7 @@ impl StepContainer {
             | StepMount::Tmpfs { target, .. }
             | StepMount::Agent { target, .. } => target.as_str(),
         });
-        let generated = etc_files::FILES.iter().map(|(_, target)| *target);
+        let generated = generated_files().map(|(_, target)| target);
         Stubs::find(
             &self.step.rootfs.lowers,
             KERNEL_MOUNTS
@@ -330,8 +330,7 @@ impl StepContainer {
             config,
         );
         etc_files::write(&generated, &params)?;
-        let mut mounts: Vec<Mount> = etc_files::FILES
-            .iter()
+        let mut mounts: Vec<Mount> = generated_files()
             .map(|(name, target)| translate::generated_mount(generated.join(name), target, false))
             .collect();
         let (step_mounts, agents) = self.mounts(directory)?;
@@ -358,7 +357,12 @@ impl StepContainer {
             block_devices: Default::default(),
             host_limits: self.core.host_limits.clone(),
         };
-        let spec = translate::container_spec(&self.record, inputs)?;
+        let mut spec = translate::container_spec(&self.record, inputs)?;
+        // As in BuildKit, only the Dockerfile sets this variable.
+        let is_hostname = |entry: &String| entry.starts_with("HOSTNAME=");
+        if !self.step.env.iter().any(is_hostname) {
+            spec.process.env.retain(|entry| !is_hostname(entry));
+        }
         let spec =
             crate::isolation::apply(&self.core, &Arc::new(self.record.clone()), spec).await?;
         let shim = self
@@ -422,13 +426,17 @@ impl StepContainer {
                     target,
                     readonly,
                 } => bind(source.clone(), target, *readonly),
-                StepMount::Tmpfs { target, size_bytes } => Mount::Tmpfs {
+                StepMount::Tmpfs {
+                    target,
+                    size_bytes,
+                    readonly,
+                } => Mount::Tmpfs {
                     target: target.clone(),
                     size_bytes: *size_bytes,
                     mode: None,
                     uid: None,
                     gid: None,
-                    readonly: false,
+                    readonly: *readonly,
                     exec: true,
                     options: Vec::new(),
                 },
@@ -446,6 +454,13 @@ impl StepContainer {
         }
         Ok((mounts, agents))
     }
+}
+
+/// As in BuildKit, `/etc/hostname` is a file of the image, which a step can write.
+fn generated_files() -> impl Iterator<Item = (&'static str, &'static str)> {
+    etc_files::FILES
+        .into_iter()
+        .filter(|(name, _)| *name != "hostname")
 }
 
 fn cancelled_error() -> Error {

@@ -9,7 +9,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use orc_archive::linux::attributes::set_owner_and_mode;
+use orc_archive::linux::attributes::{remove_acls, set_owner_and_mode};
 use orc_archive::pipe::blocking;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Context, Result, Time, fs};
@@ -56,6 +56,7 @@ impl UpperDir {
         let directory = shared.work_dir.create_subdir("step")?;
         let (upper, task_shared) = (directory.join("upper"), directory.join("work"));
         fs::create_dir_all(&upper, 0o755)?;
+        remove_acls(&upper)?;
         fs::create_dir_all(&task_shared, 0o700)?;
         let root = match parent {
             Some(parent) => Some(shared.layers().root_attrs(&parent.layers)?),

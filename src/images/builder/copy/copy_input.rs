@@ -53,6 +53,7 @@ impl CopyInput {
     pub(crate) async fn fetch(shared: &Arc<BuildState>, from: &CopyFrom) -> Result<Self> {
         match from {
             CopyFrom::Tree { .. } => Err(Error::internal("a local source cannot be fetched")),
+            CopyFrom::Empty => Self::whole(&shared.empty_dir),
             CopyFrom::Inline(files) => write_heredocs(shared.clone(), files.clone()).await,
             CopyFrom::Url {
                 url,
@@ -67,7 +68,8 @@ impl CopyInput {
                 blocking(move || set_time(&path, modified)).await?;
                 Ok(Self {
                     view: context_view(&directory)?,
-                    paths: vec![format!("/{name}")],
+                    // The name may look like a pattern.
+                    paths: vec!["/*".into()],
                     parents: false,
                     unpack: *unpack,
                 })
@@ -80,14 +82,18 @@ impl CopyInput {
                 let tree = git::check_out(shared, url, checksum.as_deref(), *keep_git_dir)
                     .await
                     .context(|| format!("fetch {}", fetch::redact_url(url)))?;
-                Ok(Self {
-                    view: context_view(&tree)?,
-                    paths: vec!["/".into()],
-                    parents: false,
-                    unpack: false,
-                })
+                Self::whole(&tree)
             }
         }
+    }
+
+    fn whole(directory: &Path) -> Result<Self> {
+        Ok(Self {
+            view: context_view(directory)?,
+            paths: vec!["/".into()],
+            parents: false,
+            unpack: false,
+        })
     }
 
     /// Expands the patterns. Blocking.

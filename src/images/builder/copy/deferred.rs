@@ -32,9 +32,9 @@ pub(crate) fn is_suitable(entries: &[Entry]) -> bool {
         {
             false
         }
-        Kind::Directory => true,
+        Kind::Directory => !entry.is_implied,
         Kind::File | Kind::Symlink(_) => entry.meta.links == 1,
-        Kind::Node(_) => false,
+        Kind::Emptied | Kind::Node(_) => false,
     };
     // In a user namespace, chown(2) decides which owners a file can have.
     entries.len() >= MIN_ENTRIES
@@ -62,7 +62,7 @@ impl Deferred<'_> {
         directory: &Path,
         archive: &mut ArchiveBuilder<'_>,
     ) -> Result<Option<PathBuf>> {
-        let mut changed = None;
+        let (mut changed, kept) = (None, archive.keep_xattrs(self.view.xattr_filter()));
         for entry in self.directories.get(directory).copied().unwrap_or_default() {
             self.cancel.check()?;
             let from = self.from.join(&entry.path);
@@ -73,6 +73,7 @@ impl Deferred<'_> {
                 changed.get_or_insert(from);
             }
         }
+        archive.keep_xattrs(kept);
         Ok(changed)
     }
 
@@ -93,7 +94,7 @@ impl Deferred<'_> {
                 stat.st_mode = 0o777;
                 archive.add_without_data(&stat, name, EntryKind::Symlink(target.clone()))?;
             }
-            Kind::File | Kind::Node(_) => {
+            Kind::File | Kind::Emptied | Kind::Node(_) => {
                 let file = self.view.open_file(from)?;
                 archive.add_open_file(
                     &file,

@@ -7,12 +7,10 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::BufReader;
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use orc_archive::linux::metadata;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Context, Error, Result};
 use orc_notation::digest::{Digest, Hasher};
@@ -78,8 +76,13 @@ impl Fingerprints {
             hasher.number(u64::from(entry.meta.uid) << 32 | u64::from(entry.meta.gid));
             match &entry.kind {
                 Kind::File => hasher.text("file"),
+                Kind::Emptied => hasher.text("emptied"),
                 Kind::Directory => {
-                    hasher.text("directory");
+                    hasher.text(if entry.is_implied {
+                        "implied"
+                    } else {
+                        "directory"
+                    });
                     // The xattrs of the source directory itself are not copied.
                     if !entry.path.as_os_str().is_empty() {
                         cancel.check()?;
@@ -191,7 +194,7 @@ fn hash_directory_xattrs(hasher: &mut KeyHasher, view: &View, path: &Path) -> Re
     let Ok(directory) = view.open(path, flags) else {
         return Ok(());
     };
-    for (name, value) in metadata::xattrs(directory.as_fd())? {
+    for (name, value) in view.xattrs(directory)? {
         hasher.text("xattr");
         hasher.bytes(&name);
         hasher.bytes(&value);
@@ -208,7 +211,7 @@ fn hash_file(view: &View, path: &Path, size: u64) -> Result<Digest> {
     let capacity = size.saturating_add(1).clamp(MIN_CHUNK_BYTES, CHUNK_BYTES);
     std::io::copy(&mut BufReader::with_capacity(capacity, &file), &mut hasher)?;
     let content_digest = hasher.finish();
-    let attributes = metadata::xattrs(file.as_fd())?;
+    let attributes = view.xattrs(&file)?;
     if attributes.is_empty() {
         return Ok(content_digest);
     }

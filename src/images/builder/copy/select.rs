@@ -2,16 +2,16 @@
 //!
 //! ```text
 //! src/app            the file, or the directory's contents; symlinks in the path are followed
-//! src/*.c            each match, as if listed explicitly; no match is not an error
+//! src/*.c            each match, as if listed explicitly; no match is not an error, but a missing `src` is
 //! src/./lib/**/*.h   (--parents) each match, with its parent directories after `/./`
 //! ```
 //!
-//! `--exclude` is matched against paths relative to a source directory, and against the name of a source
-//! file.
+//! `--exclude` is matched against paths relative to a source directory, and against the name of a file
+//! that a wildcard matches.
 
 use std::path::{Path, PathBuf};
 
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Result};
 use orc_notation::glob::Glob;
 
 use crate::copy::CopySource;
@@ -30,7 +30,17 @@ pub(crate) struct Selector<'a> {
     pub(crate) cancel: &'a CancelToken,
 }
 
-impl Selector<'_> {
+impl<'a> Selector<'a> {
+    /// A selector without flags.
+    pub(crate) fn new(view: &'a View, cancel: &'a CancelToken) -> Self {
+        Self {
+            view,
+            parents: false,
+            exclude: None,
+            cancel,
+        }
+    }
+
     /// Returns the sources that the pattern `path` matches.
     pub(crate) fn select(&self, path: &str) -> Result<Vec<CopySource>> {
         if self.parents {
@@ -38,61 +48,85 @@ impl Selector<'_> {
         }
         let (prefix, pattern) = split_at_wildcard(path);
         if pattern.is_empty() {
-            return Ok(self.select_literal(path)?.into_iter().collect());
+            return Ok(vec![self.select_literal(path)?]);
         }
-        self.select_glob(&prefix, &Glob::parse(&pattern)?)
-    }
-
-    /// Selects `path` without expanding wildcards. Returns `None` if `--exclude` matches it.
-    pub(crate) fn select_literal(&self, path: &str) -> Result<Option<CopySource>> {
-        let path = Path::new(path);
-        let resolved = self.view.resolve(path)?;
-        if self.is_excluded(path, &resolved) {
-            return Ok(None);
+        let directory = self.view.resolve(Path::new(&prefix))?;
+        let matches = self.matches(&directory, &Glob::parse(&pattern)?)?;
+        if matches.is_empty() && !self.is_read(&directory.path) {
+            return Err(Error::not_found(format!("{path}: not found")));
         }
-        let source =
-            self.collect_source(base_name(path).to_owned(), resolved, &|_, _| Include::Yes);
-        Ok(Some(source?))
-    }
-
-    fn select_glob(&self, prefix: &str, glob: &Glob) -> Result<Vec<CopySource>> {
-        let resolved = match self.view.resolve(Path::new(prefix)) {
-            Err(error) if error.kind() == Kind::NotFound => return Ok(Vec::new()),
-            other => other?,
-        };
-        if !resolved.entry.is_directory() {
-            return Ok(Vec::new());
-        }
-        let matches = |path: &Path| glob.matches(&path.to_string_lossy());
-        let filter = |path: &Path, is_directory: bool| match matches(path) {
-            true => Include::Yes,
-            false if is_directory && glob.may_match_below(&path.to_string_lossy()) => {
-                Include::IfDescendant
-            }
-            false => Include::No,
-        };
         let mut sources = Vec::new();
-        for entry in self.view.walk(&resolved.path, &filter, self.cancel)? {
-            if !matches(&entry.path) {
-                continue;
-            }
-            let path = resolved.path.join(&entry.path);
-            let resolved = match self.view.resolve(&path) {
-                // The pattern matched a dangling symlink.
-                Err(error) if error.kind() == Kind::NotFound && !entry.is_directory() => {
-                    return Err(error);
-                }
-                other => other?,
-            };
+        for path in matches {
+            let resolved = self.view.resolve(&path)?;
             if !self.is_excluded(&path, &resolved) {
-                sources.push(self.collect_source(
-                    base_name(&path).to_owned(),
-                    resolved,
-                    &|_, _| Include::Yes,
-                )?);
+                let name = base_name(&path).to_owned();
+                sources.push(self.collect_source(name, resolved, &|_, _| Include::Yes)?);
             }
         }
         Ok(sources)
+    }
+
+    /// Selects `path` without expanding wildcards.
+    pub(crate) fn select_literal(&self, path: &str) -> Result<CopySource> {
+        let path = Path::new(path);
+        let resolved = self.view.resolve(path)?;
+        self.collect_source(base_name(path).to_owned(), resolved, &|_, _| Include::Yes)
+    }
+
+    /// The paths below `directory` that `glob` matches.
+    fn matches(&self, directory: &ResolvedPath, glob: &Glob) -> Result<Vec<PathBuf>> {
+        if !directory.entry.is_directory() {
+            return Ok(Vec::new());
+        }
+        let matches = |path: &Path| glob.matches(&path.to_string_lossy());
+        // A directory that the ignore file excludes still matches if something in it is included.
+        let reveals_match = |path: &Path| {
+            let parent = directory.path.join(path.parent().unwrap_or(path));
+            glob.matches_or_parent(&path.to_string_lossy())
+                && self.view.visibility(&parent, true) != Include::Yes
+        };
+        let filter = |path: &Path, is_directory: bool| {
+            if matches(path) || reveals_match(path) {
+                Include::Yes
+            } else if is_directory && glob.may_match_below(&path.to_string_lossy()) {
+                Include::IfDescendant
+            } else {
+                Include::No
+            }
+        };
+        let entries = self.view.walk(&directory.path, &filter, self.cancel)?;
+        let found = entries.iter().filter(|entry| matches(&entry.path));
+        Ok(found
+            .map(|entry| directory.path.join(&entry.path))
+            .collect())
+    }
+
+    /// Whether the build reads anything that brings `directory` with it. Otherwise BuildKit does not have it, so
+    /// `COPY target/*.jar` fails if there is no such file.
+    fn is_read(&self, directory: &Path) -> bool {
+        let patterns = self.view.paths_read.get().map_or(&[][..], Vec::as_slice);
+        let is_related = |path: &Path| path.starts_with(directory) || directory.starts_with(path);
+        let leads_there = |path: &PathBuf| {
+            is_related(path)
+                || self
+                    .view
+                    .resolve(path)
+                    .is_ok_and(|found| is_related(&found.path))
+        };
+        let reads = |pattern: &str| -> Result<bool> {
+            let (prefix, pattern) = split_at_wildcard(pattern);
+            let top = self.view.resolve(Path::new(&prefix))?;
+            if pattern.is_empty() {
+                return Ok(is_related(&top.path) || is_related(relative(Path::new(&prefix))));
+            }
+            let matches = self.matches(&top, &Glob::parse_recursive(&pattern)?)?;
+            Ok(matches.iter().any(leads_there))
+        };
+        patterns.is_empty()
+            || directory.as_os_str().is_empty()
+            || patterns
+                .iter()
+                .any(|pattern| reads(pattern).unwrap_or(false))
     }
 
     fn select_with_parents(&self, path: &str) -> Result<CopySource> {
@@ -155,7 +189,8 @@ impl Selector<'_> {
         }
     }
 
-    /// Whether `--exclude` matches a source file by name or by path.
+    /// Whether `--exclude` matches a file by name or by path. BuildKit copies such a match of a wildcard,
+    /// against its own manual, which could put a secret into the image.
     fn is_excluded(&self, path: &Path, resolved: &ResolvedPath) -> bool {
         let is_directory = resolved.entry.is_directory();
         let name = PathBuf::from(base_name(path));

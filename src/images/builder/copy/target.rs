@@ -1,29 +1,27 @@
 //! Resolves the destination of a copy in the image being built, and creates its parent directories.
 //!
 //! As in BuildKit, symlinks are followed inside the image, even dangling ones. Missing directories are
-//! created with mode 0755 and the owner of the copy.
+//! created with the owner of the copy, and with its octal `--chmod` or else 0755.
 
 use std::ffi::OsStr;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
-use orc_archive::linux::attributes::set_owner_and_mode;
 use orc_base::{Context, Error, Kind, Result};
 use orc_linux::root::Root;
+use orc_linux::userns;
 
 use crate::copy::owner::Ids;
+use crate::source::links::{self, MAX_DEPTH};
 use crate::source::view::{file_type_at, open_no_symlinks, relative};
 
 /// Mode of implicitly created parent directories.
-const IMPLICIT_DIR_MODE: u32 = 0o755;
-/// The kernel's limit for one path resolution (path_resolution(7)).
-const MAX_SYMLINKS: usize = 40;
-/// Maximum number of path components.
-const MAX_DEPTH: usize = 512;
+pub(crate) const IMPLICIT_DIR_MODE: u32 = 0o755;
+/// BuildKit's daemon creates them with this umask.
+const UMASK: u32 = 0o022;
 
 /// Resolves `path` inside `root` to a relative path without symlinks, `.` or `..`. Missing components are
 /// kept as written.
@@ -32,52 +30,16 @@ pub(crate) fn resolve(root: &Root, path: &Path) -> Result<PathBuf> {
     if let Ok(found) = root.canonical(path) {
         return Ok(relative(&found).to_owned());
     }
-    let mut pending: Vec<PathBuf> = components(path);
-    let mut resolved = PathBuf::new();
-    let mut links = 0;
-    while let Some(component) = pending.pop() {
-        if component == Path::new("..") {
-            resolved.pop();
-            continue;
-        }
-        let target = match root.parent_of(&resolved.join(&component)) {
-            Ok((parent, name)) => read_link(&parent, name)?,
-            Err(_) => None,
-        };
-        let Some(target) = target else {
-            resolved.push(component);
-            continue;
-        };
-        if target.has_root() {
-            resolved.clear();
-        }
-        pending.extend(components(&target));
-        links += 1;
-        if links > MAX_SYMLINKS || pending.len() > MAX_DEPTH {
-            return Err(Errno::LOOP).context(|| path.display().to_string());
-        }
-    }
-    Ok(resolved)
+    links::follow(root, path, &|_| Ok(()))
 }
 
-/// The normal and `..` components of `path`, in reverse order.
-fn components(path: &Path) -> Vec<PathBuf> {
-    let is_relevant =
-        |part: &Component<'_>| matches!(part, Component::Normal(_) | Component::ParentDir);
-    let parts = path.components().rev().filter(is_relevant);
-    parts.map(|part| part.as_os_str().into()).collect()
-}
-
-fn read_link(parent: &OwnedFd, name: &OsStr) -> Result<Option<PathBuf>> {
-    match rustix::fs::readlinkat(parent, name, Vec::new()) {
-        Ok(target) => Ok(Some(OsStr::from_bytes(target.to_bytes()).into())),
-        Err(Errno::INVAL | Errno::NOENT) => Ok(None),
-        Err(errno) => Err(errno.into()),
-    }
-}
-
-/// Creates the resolved `path` and its missing parents.
-pub(crate) fn create_directories(root: &Root, path: &Path, owner: Option<Ids>) -> Result<()> {
+/// Creates the resolved `path` and its missing parents. They inherit from a set-group-ID directory.
+pub(crate) fn create_directories(
+    root: &Root,
+    path: &Path,
+    owner: Option<Ids>,
+    mode: u32,
+) -> Result<()> {
     let directory = OFlags::PATH | OFlags::DIRECTORY;
     match open_no_symlinks(root.as_fd(), path, directory) {
         Ok(_) => return Ok(()),
@@ -92,7 +54,7 @@ pub(crate) fn create_directories(root: &Root, path: &Path, owner: Option<Ids>) -
     let (Some(parent_path), Some(name)) = (path.parent(), path.file_name()) else {
         return Ok(());
     };
-    create_directories(root, parent_path, owner)?;
+    create_directories(root, parent_path, owner, mode)?;
     let parent = open_no_symlinks(root.as_fd(), parent_path, directory)?;
     rustix::fs::mkdirat(&parent, name, Mode::RWXU)
         .context(|| format!("create directory /{}", path.display()))?;
@@ -101,7 +63,18 @@ pub(crate) fn create_directories(root: &Root, path: &Path, owner: Option<Ids>) -
         Path::new(name),
         OFlags::RDONLY | OFlags::DIRECTORY,
     )?;
-    set_owner_and_mode(created, owner.unwrap_or((0, 0)), IMPLICIT_DIR_MODE)
+    let inherited = Mode::from_raw_mode(rustix::fs::fstat(&created)?.st_mode) & Mode::SGID;
+    if let Some((user, group)) = owner {
+        rustix::fs::fchown(
+            &created,
+            userns::mapped_uid(user),
+            userns::mapped_gid(group),
+        )?;
+    }
+    Ok(rustix::fs::fchmod(
+        &created,
+        Mode::from_raw_mode(mode & 0o777 & !UMASK) | inherited,
+    )?)
 }
 
 fn not_a_directory_error(root: &Root, path: &Path) -> Error {
@@ -115,6 +88,37 @@ fn not_a_directory_error(root: &Root, path: &Path) -> Error {
         Some(file) => Error::invalid(format!("/{} is not a directory", file.display())),
         None => Error::invalid(format!("cannot create directory /{}", path.display())),
     }
+}
+
+/// Whether a layer that creates the directories of `path` anew, with `owner`, fits on `root`: it replaces no symlink,
+/// and resets no directory's attributes unless it has an owner to give it.
+pub(crate) fn can_be_linked(root: &Root, path: &str, owner: Option<Ids>) -> Result<bool> {
+    let whole = relative(Path::new(path));
+    for ancestor in whole
+        .ancestors()
+        .filter(|ancestor| ancestor.file_name().is_some())
+    {
+        let stat = match open_no_symlinks(root.as_fd(), ancestor, OFlags::PATH | OFlags::DIRECTORY)
+        {
+            Ok(directory) => rustix::fs::fstat(directory)?,
+            Err(error) if error.kind() == Kind::NotFound => continue,
+            // A file that the copy replaces, or a symlink.
+            Err(_) if ancestor == whole && !path.ends_with('/') => {
+                if matches!(file_type(root, ancestor), Ok(Some(FileType::RegularFile))) {
+                    continue;
+                }
+                return Ok(false);
+            }
+            Err(_) => return Ok(false),
+        };
+        let is_plain = stat.st_mode & 0o7777 == IMPLICIT_DIR_MODE
+            && (owner.is_some() || (stat.st_uid, stat.st_gid) == (0, 0));
+        // Without a slash, a file would replace the directory.
+        if !is_plain || (ancestor == whole && !path.ends_with('/')) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// The type of the file at the resolved `path`, or `None` if it does not exist.

@@ -5,6 +5,7 @@
 //! build. Secrets are files on a dedicated tmpfs. Sources are resolved inside their roots before anything is
 //! mounted, and only the daemon can modify them afterwards.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -19,12 +20,13 @@ use orc_archive::linux::attributes::set_owner_and_mode;
 use orc_archive::pipe::blocking;
 use orc_base::{Context, Error, Result, fs};
 use orc_image::store::cache_mount::CacheMount;
-use orc_linux::root::Root;
 use orc_notation::digest::Digest;
 
 use crate::cache::key::KeyHasher;
+use crate::cache::step_cache::StepContext;
 use crate::copy::select::Selector;
-use crate::copy::{Copier, CopySource};
+use crate::copy::{CopySource, copy_whole};
+use crate::executor::cache_mounts::{self, Start};
 use crate::executor::shared::BuildState;
 use crate::executor::step_copy::Tree;
 use crate::rootfs::layer_chain::LayerChain;
@@ -89,8 +91,19 @@ pub(crate) async fn add_to_key(
                 hasher.number(u64::from(owner.0) << 32 | u64::from(owner.1));
                 hash_source(shared, hasher, *from, source, trees).await?;
             }
-            Mount::Tmpfs { target, size_bytes } => {
-                hasher.list(&["tmpfs", target]);
+            Mount::Tmpfs {
+                target,
+                size_bytes,
+                readonly,
+            } => {
+                hasher.list(&[
+                    if *readonly {
+                        "read-only tmpfs"
+                    } else {
+                        "tmpfs"
+                    },
+                    target,
+                ]);
                 hasher.number(size_bytes.unwrap_or(0));
             }
             Mount::Secret {
@@ -149,15 +162,7 @@ async fn hash_source(
 
 /// Selects `source` in a context, and returns it with the digest of its contents. Blocking.
 fn select_and_hash(shared: &BuildState, view: &View, source: &str) -> Result<(CopySource, Digest)> {
-    let selector = Selector {
-        view,
-        parents: false,
-        exclude: None,
-        cancel: &shared.cancel,
-    };
-    let selected = selector.select_literal(source)?;
-    let selected = selected
-        .ok_or_else(|| Error::internal("mount source was excluded without an exclude pattern"))?;
+    let selected = Selector::new(view, &shared.cancel).select_literal(source)?;
     let mut hasher = KeyHasher::new("part of a context");
     for entries in [std::slice::from_ref(&selected.entry), &selected.descendants] {
         let fingerprints = &shared.fingerprints;
@@ -170,14 +175,15 @@ pub(crate) async fn prepare(
     shared: &Arc<BuildState>,
     mounts: &[Mount],
     files: &[InlineFile],
-    description: &str,
+    context: &StepContext,
     trees: TreeLookup<'_>,
 ) -> Result<Mounts> {
     let mut ready = Mounts::default();
     for mount in mounts {
-        let prepared = ready.add(shared, mount, description, trees).await;
+        let prepared = ready.add(shared, mount, trees).await;
         prepared.context(|| format!("prepare {}", describe(mount)))?;
     }
+    ready.add_caches(shared, mounts, context, trees).await?;
     ready.add_scripts(shared, files)?;
     ready.mounts.sort_by_key(|mount| depth(target(mount)));
     Ok(ready)
@@ -210,7 +216,6 @@ impl Mounts {
         &mut self,
         shared: &Arc<BuildState>,
         mount: &Mount,
-        description: &str,
         trees: TreeLookup<'_>,
     ) -> Result<()> {
         match mount {
@@ -223,29 +228,63 @@ impl Mounts {
                 let source = bind_source(shared, *from, source, *writable, trees).await?;
                 self.bind(source, target, !writable);
             }
-            Mount::Cache {
-                id,
-                sharing,
+            // `prepare` acquires them together.
+            Mount::Cache { .. } => {}
+            Mount::Tmpfs {
                 target,
+                size_bytes,
                 readonly,
-                ..
-            } => {
-                let store = shared.store();
-                let cache = store
-                    .cache_mount(&shared.ingest, id, *sharing, description)
-                    .await?;
-                if cache.is_fresh() {
-                    initialize_cache(shared, &cache.path(), mount, trees).await?;
-                }
-                self.bind(cache.path(), target, *readonly);
-                self.caches.push(cache);
-            }
-            Mount::Tmpfs { target, size_bytes } => self.mounts.push(StepMount::Tmpfs {
+            } => self.mounts.push(StepMount::Tmpfs {
                 target: target.clone(),
                 size_bytes: *size_bytes,
+                readonly: *readonly,
             }),
             Mount::Secret { .. } => self.add_secret(shared, mount).await?,
             Mount::Ssh { .. } => self.add_ssh_agent(shared, mount).await?,
+        }
+        Ok(())
+    }
+
+    /// Acquires each cache once, and in the same order as every other step, so that locked ones cannot deadlock.
+    async fn add_caches(
+        &mut self,
+        shared: &Arc<BuildState>,
+        mounts: &[Mount],
+        context: &StepContext,
+        trees: TreeLookup<'_>,
+    ) -> Result<()> {
+        let mut by_name: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for mount in mounts {
+            if let Mount::Cache {
+                id,
+                from,
+                source,
+                target,
+                readonly,
+                sharing,
+                mode,
+                owner,
+            } = mount
+            {
+                let (mut name, mut start) = (id.clone(), Start::Empty(*owner, *mode));
+                if let Some(step) = from {
+                    let mut hasher = KeyHasher::new("seed of a cache");
+                    hash_source(shared, &mut hasher, *from, source, trees).await?;
+                    name = format!("{id} {}", hasher.finish());
+                    start = Start::Copy(trees(*step)?, source.clone());
+                }
+                let uses = by_name.entry(name).or_default();
+                uses.push((target, *readonly, *sharing, start));
+            }
+        }
+        for (name, uses) in by_name {
+            let (target, _, sharing, start) = uses[0].clone();
+            let cache = cache_mounts::acquire(shared, context, &name, sharing, start).await;
+            let cache = cache.context(|| format!("prepare cache mount at {target}"))?;
+            for (target, readonly, ..) in uses {
+                self.bind(cache.path(), target, readonly);
+            }
+            self.caches.push(cache);
         }
         Ok(())
     }
@@ -271,6 +310,7 @@ impl Mounts {
             return Ok(());
         };
         let Some(secret) = shared.request.secret(id).await? else {
+            self.env.extend(env.iter().map(|name| format!("{name}=")));
             return match required {
                 true => Err(Error::not_found(format!(
                     "required but not provided: add --secret id={id},src=…"
@@ -319,7 +359,6 @@ impl Mounts {
             mode: *mode,
             owner: *owner,
         });
-        self.env.push(format!("SSH_AUTH_SOCK={target}"));
         Ok(())
     }
 
@@ -430,59 +469,16 @@ fn bind_source_in_context(
         return Ok(path.clone());
     }
     let directory = shared.work_dir.create_subdir("context")?;
-    let path = copy_out(shared, view, &selected, &directory)?;
+    let path = directory.join("it");
+    copy_whole(
+        view,
+        &selected,
+        &directory,
+        Path::new("/it"),
+        &shared.cancel,
+    )?;
     if !writable {
         shared.mount_paths.lock().insert(digest, path.clone());
     }
     Ok(path)
-}
-
-/// Copies `selected` into `directory`, and returns the path of the copy.
-fn copy_out(
-    shared: &BuildState,
-    view: &View,
-    selected: &CopySource,
-    directory: &Path,
-) -> Result<PathBuf> {
-    let root = Root::open(directory)?;
-    let mut copier = Copier::new(&root, None, None, &shared.cancel);
-    copier.copy(view, selected, Path::new("/it"), false)?;
-    Ok(directory.join("it"))
-}
-
-/// Sets the owner, mode and initial contents of a new cache mount.
-async fn initialize_cache(
-    shared: &Arc<BuildState>,
-    path: &Path,
-    mount: &Mount,
-    trees: TreeLookup<'_>,
-) -> Result<()> {
-    let Mount::Cache {
-        from,
-        source,
-        mode,
-        owner,
-        ..
-    } = mount
-    else {
-        return Ok(());
-    };
-    let tree = from.map(trees).transpose()?;
-    let (task_shared, source, path) = (shared.clone(), source.clone(), path.to_owned());
-    let (mode, owner) = (*mode, *owner);
-    blocking(move || {
-        if let Some(tree) = tree {
-            let view = tree.view(&task_shared)?;
-            let (selected, _) = select_and_hash(&task_shared, &view, &source)?;
-            let root = Root::open(&path)?;
-            Copier::new(&root, None, None, &task_shared.cancel).copy(
-                &view,
-                &selected,
-                Path::new("/"),
-                false,
-            )?;
-        }
-        set_owner_and_mode(std::fs::File::open(&path)?, owner, mode)
-    })
-    .await
 }

@@ -1,6 +1,6 @@
 //! State shared by all steps of one build.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
@@ -61,6 +61,8 @@ pub(crate) struct BuildState {
     pub(crate) views: Mutex<HashMap<Digest, Arc<View>>>,
     /// Prepared `RUN --mount` sources, by the digest of their contents.
     pub(crate) mount_paths: Mutex<HashMap<Digest, PathBuf>>,
+    /// The cache mounts that steps of this build have used.
+    pub(crate) used_caches: Mutex<HashSet<Digest>>,
 }
 
 impl BuildState {
@@ -89,6 +91,10 @@ impl BuildState {
     pub(crate) fn uses_cache(&self, stage: &str) -> bool {
         let same = |name: &String| name.eq_ignore_ascii_case(stage);
         !self.request.spec.no_cache && !self.request.spec.no_cache_filter.iter().any(same)
+    }
+
+    pub(crate) fn warn(&self, text: String) {
+        self.events.report(BuildEvent::Warning(text));
     }
 
     /// `step` is the number shown in the progress output.

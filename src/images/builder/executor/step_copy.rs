@@ -9,8 +9,8 @@ use std::sync::Arc;
 use rustix::fs::OFlags;
 
 use orc_archive::pipe::blocking;
-use orc_base::{Context, Error, Result};
-use orc_host::image::build::{BuildEvent, StepState};
+use orc_base::{Context, Kind, Result};
+use orc_host::image::build::StepState;
 use orc_image::unpack::build_input;
 use orc_linux::root::Root;
 use orc_notation::digest::Digest;
@@ -109,10 +109,10 @@ async fn execute_copy(
     let _permit = shared.step_permits.acquire().await;
     let outcome = blocking(move || job.execute(&task_shared, &parent, &selections)).await?;
     if let Some(path) = &outcome.changed_file {
-        shared.events.report(BuildEvent::Warning(format!(
+        shared.warn(format!(
             "{} changed while being copied: the step will run again in the next build",
             path.display()
-        )));
+        ));
         keys.clear();
     }
     context.commit(shared, outcome.upper, keys).await
@@ -138,13 +138,18 @@ pub(crate) async fn create_workdir(
     let (path, user) = (path.to_owned(), user.to_owned());
     let upper = blocking(move || {
         let upper = UpperDir::create(&task_shared, Some(&parent))?;
-        let root = mount_writable(&task_shared, &parent, &upper)?;
+        let root = mount_writable(&task_shared, &parent, &upper.upper, &upper.work)?;
         let owner = match user.is_empty() {
             true => None,
-            false => Some(Owner::parse(&user)?.resolve(Some(&root))?),
+            false => Some(owner_in(
+                &task_shared,
+                &Owner::parse(&user)?,
+                &parent,
+                &root,
+            )?),
         };
         let resolved = target::resolve(&root, Path::new(&path))?;
-        target::create_directories(&root, &resolved, owner)?;
+        target::create_directories(&root, &resolved, owner, target::IMPLICIT_DIR_MODE)?;
         Ok(upper)
     })
     .await
@@ -152,11 +157,40 @@ pub(crate) async fn create_workdir(
     context.commit(shared, upper, keys).await
 }
 
+/// Creates the working directory of a `RUN` step for its user, if `parent` lacks it. Blocking.
+pub(crate) fn restore_workdir(
+    shared: &BuildState,
+    parent: &LayerChain,
+    upper: &UpperDir,
+    path: &Path,
+    user: &str,
+) -> Result<()> {
+    // The runtime creates it for root.
+    if user.is_empty() || path.file_name().is_none() || parent.layers.is_empty() {
+        return Ok(());
+    }
+    let found = shared.view(parent)?.resolve(path);
+    if !found.is_err_and(|error| error.kind() == Kind::NotFound) {
+        return Ok(());
+    }
+    // A volatile mount cannot reuse a work directory.
+    let work = shared.work_dir.create_subdir("workdir")?;
+    let root = mount_writable(shared, parent, &upper.upper, &work)?;
+    let owner = Owner::parse(user)?.resolve_for_process(&root)?;
+    let resolved = target::resolve(&root, path)?;
+    target::create_directories(&root, &resolved, Some(owner), target::IMPLICIT_DIR_MODE)
+}
+
 /// Mounts `parent` with `upper` as the writable layer.
-fn mount_writable(shared: &BuildState, parent: &LayerChain, upper: &UpperDir) -> Result<Root> {
+fn mount_writable(
+    shared: &BuildState,
+    parent: &LayerChain,
+    upper: &Path,
+    work: &Path,
+) -> Result<Root> {
     let writable = UpperLayer {
-        upper: &upper.upper,
-        work: &upper.work,
+        upper,
+        work,
         volatile: true,
     };
     let lowers = parent.lowers(shared.layers())?;
@@ -220,13 +254,26 @@ impl CopyJob {
             true => None,
             false => Some(Ignore::from_patterns(&copy.exclude)?),
         };
-        // With `--link` the layer is independent, but owner names are still resolved in the parent.
-        let ids = match (&owner, copy.link) {
-            (Some(owner), true) => Some(resolve_owner(shared, &context.parent, owner).await?),
-            _ => None,
-        };
+        // With `--link` the layer is independent, but owner names are still resolved in the parent. As in BuildKit,
+        // `--chmod` makes it an ordinary copy.
+        let (mut ids, mut link) = (None, copy.link && chmod.is_none());
+        if link {
+            let (shared, parent) = (shared.clone(), context.parent.clone());
+            let (owner, to) = (owner.clone(), copy.target.clone());
+            (ids, link) = blocking(move || {
+                let view = shared.view(&parent)?;
+                let ids = owner
+                    .map(|owner| owner_in(&shared, &owner, &parent, view.root()))
+                    .transpose()?;
+                Ok((ids, target::can_be_linked(view.root(), &to, ids)?))
+            })
+            .await?;
+        }
         Ok(Self {
-            copy: copy.clone(),
+            copy: Copy {
+                link,
+                ..copy.clone()
+            },
             owner,
             ids,
             chmod,
@@ -246,6 +293,10 @@ impl CopyJob {
         }
         hasher.option(copy.mode.as_deref());
         hasher.number(u64::from(copy.parents));
+        // Up to 0.4.0 these gave the destination other attributes. Other keys stay, so exported caches remain useful.
+        if copy.mode.is_some() || copy.unpack {
+            hasher.text("2");
+        }
         hasher
     }
 
@@ -320,15 +371,15 @@ impl CopyJob {
         parent: &LayerChain,
         selections: &[Selection],
     ) -> Result<CopyOutcome> {
-        let parent = (!self.copy.link).then_some(parent);
+        let (chain, parent) = (parent, (!self.copy.link).then_some(parent));
         let mut upper = UpperDir::create(shared, parent)?;
         let root = match parent {
-            Some(parent) => mount_writable(shared, parent, &upper)?,
+            Some(parent) => mount_writable(shared, parent, &upper.upper, &upper.work)?,
             None => Root::open(&upper.upper)?,
         };
         let owner = match (&self.ids, &self.owner) {
             (Some(ids), _) => Some(*ids),
-            (None, Some(owner)) => Some(owner.resolve(Some(&root))?),
+            (None, Some(owner)) => Some(owner_in(shared, owner, chain, &root)?),
             (None, None) => None,
         };
         let mut copier = Copier::new(&root, owner, self.chmod.as_ref(), &shared.cancel);
@@ -375,28 +426,22 @@ fn unpack(
     owner: Option<Ids>,
 ) -> Result<()> {
     let resolved = target::resolve(root, to)?;
-    target::create_directories(root, &resolved, owner)?;
+    target::create_directories(root, &resolved, owner, target::IMPLICIT_DIR_MODE)?;
     let flags = OFlags::PATH | OFlags::DIRECTORY;
     let directory = open_no_symlinks(std::os::fd::AsFd::as_fd(root), &resolved, flags)?;
     let file = selection.view.open_file(&source.path)?;
-    build_input::unpack(file, &directory, owner, shared.layers().limits, &|| {
-        shared.cancel.check()
-    })
-    .context(|| format!("unpack /{}", source.path.display()))
+    let (limits, name) = (shared.layers().limits, source.path.display());
+    let unpacked = build_input::unpack(file, &directory, owner, limits, &|| shared.cancel.check());
+    if !unpacked.context(|| format!("unpack /{name}"))? {
+        shared.warn(format!(
+            "/{name} has no end-of-archive marker: it may be truncated"
+        ));
+    }
+    Ok(())
 }
 
-async fn resolve_owner(shared: &Arc<BuildState>, chain: &LayerChain, owner: &Owner) -> Result<Ids> {
-    if let Some(ids) = owner.numeric_ids()? {
-        return Ok(ids);
-    }
-    let (task_shared, chain, owner) = (shared.clone(), chain.clone(), owner.clone());
-    blocking(move || {
-        if chain.layers.is_empty() {
-            return Err(Error::not_found(
-                "cannot resolve user or group names in an empty image; use numeric IDs",
-            ));
-        }
-        owner.resolve(Some(task_shared.view(&chain)?.root()))
-    })
-    .await
+/// Resolves `owner` in `chain`, which is mounted at `root`.
+fn owner_in(shared: &BuildState, owner: &Owner, chain: &LayerChain, root: &Root) -> Result<Ids> {
+    let root = (!chain.layers.is_empty()).then_some(root);
+    owner.resolve(root, &|text| shared.warn(text))
 }

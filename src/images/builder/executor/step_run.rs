@@ -3,6 +3,7 @@
 //! The cache key covers everything that the command can observe: the parent layers, arguments, environment,
 //! user, working directory, mounts, network and runner settings. Proxy variables are excluded.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use orc_archive::pipe::blocking;
@@ -15,7 +16,7 @@ use orc_notation::digest::Digest;
 use crate::cache::step_cache::{StepContext, StepResult, UpperDir};
 use crate::executor::mounts::{self, Mounts};
 use crate::executor::shared::BuildState;
-use crate::executor::step_copy::{Tree, base_hasher};
+use crate::executor::step_copy::{Tree, base_hasher, restore_workdir};
 use crate::runner::RunStep;
 use orc_dockerfile::graph::{Network, Run};
 
@@ -51,8 +52,14 @@ pub(crate) async fn run(
     let permit = shared.step_permits.acquire().await;
     shared.report_state(step, StepState::Running);
     let (task_shared, parent) = (shared.clone(), context.parent.clone());
-    let upper = blocking(move || UpperDir::create(&task_shared, Some(&parent))).await?;
-    let mounts = mounts::prepare(shared, &run.mounts, &run.files, &context.text, tree_of).await?;
+    let (directory, user) = (PathBuf::from(&run.working_dir), run.user.clone());
+    let upper = blocking(move || {
+        let upper = UpperDir::create(&task_shared, Some(&parent))?;
+        restore_workdir(&task_shared, &parent, &upper, &directory, &user)?;
+        Ok(upper)
+    })
+    .await?;
+    let mounts = mounts::prepare(shared, &run.mounts, &run.files, &context, tree_of).await?;
     let command = run_step(shared, &context, run, &upper, &mounts)?;
     let events = shared.events.clone();
     let output = move |stderr: bool, bytes: &[u8]| {

@@ -45,6 +45,14 @@ pub(crate) enum OpenedContext {
     },
 }
 
+/// Whether a context is a directory of the client. Only that is filtered by its ignore file.
+pub(crate) fn is_client_directory(source: &ContextSource) -> bool {
+    matches!(
+        source,
+        ContextSource::Directory { .. } | ContextSource::Session(_)
+    )
+}
+
 pub(crate) async fn open(
     shared: &Arc<BuildState>,
     source: &ContextSource,
@@ -128,9 +136,10 @@ fn unpack(shared: &BuildState, mut source: impl Read + Send) -> Result<OpenedCon
     let directory = shared.work_dir.create_subdir("context")?;
     let directory_fd = std::fs::File::open(&directory)?;
     let source = std::io::Cursor::new(head).chain(source);
-    build_input::unpack_context(
+    build_input::unpack(
         source,
         directory_fd.as_fd(),
+        None,
         shared.layers().limits,
         &|| shared.cancel.check(),
     )?;

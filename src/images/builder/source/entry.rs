@@ -11,11 +11,15 @@ pub(crate) struct Entry {
     pub(crate) path: PathBuf,
     pub(crate) kind: Kind,
     pub(crate) meta: Meta,
+    /// A directory that `--parents` or `--exclude` selects only because of what is in it.
+    pub(crate) is_implied: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
     File,
+    /// A regular file whose contents the ignore file withholds.
+    Emptied,
     Directory,
     /// Holds the link target.
     Symlink(Vec<u8>),

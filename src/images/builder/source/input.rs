@@ -75,7 +75,13 @@ pub(crate) async fn read(
     };
     let ignore = ignore.map(|text| Ignore::parse(&text)).transpose();
     let ignore = ignore.context(|| "read the ignore file")?;
-    let ignore = ignore.unwrap_or_default();
+    let mut ignore = ignore.unwrap_or_default();
+    if !contexts::is_client_directory(&spec.context) {
+        // An archive or a repository is taken whole. A classic client has applied the rules, except to these files.
+        let is_classic = !session::is_buildkit(&shared.request);
+        let files = [context_path, ".dockerignore"];
+        ignore = ignore.restricted_to(if is_classic { &files } else { &[] })?;
+    }
     session::remove_excluded(shared, &spec.context, &ignore, is_dockerfile_specific).await?;
     let (name, text) = (name.to_owned(), source::hide_logins(&text));
     shared.events.report(BuildEvent::Dockerfile { name, text });

@@ -117,7 +117,8 @@ fn pull_step_text(shared: &BuildState, source: &Source) -> Option<String> {
         return None;
     };
     let parsed = Reference::parse(reference).ok()?;
-    let is_local = !shared.request.spec.pull && find_local(shared, &parsed, platform).is_some();
+    let is_local =
+        !shared.request.spec.pull && find_local(shared, &parsed, Some(platform)).is_some();
     (!is_local).then(|| format!("pull {reference}"))
 }
 
@@ -154,6 +155,7 @@ async fn resolve(
                 }
                 OpenedContext::Directory(root) => {
                     let ignore = contexts::read_ignore_file(&root, &[".dockerignore".into()])?;
+                    let ignore = ignore.filter(|_| contexts::is_client_directory(context));
                     let ignore = ignore.map(|text| Ignore::parse(&text)).transpose()?;
                     if let Some(ignore) = &ignore {
                         session::remove_excluded(shared, context, ignore, false).await?;
@@ -178,7 +180,7 @@ async fn resolve_image(
 ) -> Result<Resolved> {
     let reference = Reference::parse(name)?;
     if !shared.request.spec.pull
-        && let Some(resolved) = find_local(shared, &reference, platform)
+        && let Some(resolved) = find_local(shared, &reference, Some(platform))
     {
         return Ok(resolved);
     }
@@ -203,7 +205,8 @@ async fn resolve_image(
     let pulled = pull::pull(&shared.http, shared.store(), &reference, &pull, &progress).await;
     pulled?;
     report_state(StepState::Done);
-    find_local(shared, &reference, platform)
+    // The planner warns if the registry has only an image for another platform.
+    find_local(shared, &reference, None)
         .ok_or_else(|| Error::conflict(format!("image {name} was removed during the build")))
 }
 
@@ -242,7 +245,11 @@ impl ProgressSink for PullProgress<'_> {
 }
 
 /// Returns the local image if it exists and matches `platform`.
-fn find_local(shared: &BuildState, reference: &Reference, platform: &Platform) -> Option<Resolved> {
+fn find_local(
+    shared: &BuildState,
+    reference: &Reference,
+    platform: Option<&Platform>,
+) -> Option<Resolved> {
     let store = shared.store();
     let (image, manifest_digest) = match store.find_manifest(&reference.to_string()) {
         Ok(found) => found,
@@ -253,7 +260,9 @@ fn find_local(shared: &BuildState, reference: &Reference, platform: &Platform) -
         }
     };
     let image_platform = Platform::new(&image.os, &image.architecture, &image.variant);
-    if !image_platform.architecture.is_empty() && !platform.accepts(&image_platform) {
+    if !image_platform.architecture.is_empty()
+        && platform.is_some_and(|platform| !platform.accepts(&image_platform))
+    {
         return None;
     }
     let manifest = store.content().manifest(&manifest_digest).ok()?;

@@ -73,7 +73,9 @@ pub(crate) async fn remove_excluded(
         key.extend(is_dockerfile_specific.then(|| dockerfile_name(&shared)));
         // A directory in which an exception could apply exists for a step that names it, so the client sends it.
         let is_excluded = |name: &[u8], is_directory| {
-            apply_ignore(&ignore, Path::new(OsStr::from_bytes(name)), is_directory) == Include::No
+            let path = Path::new(OsStr::from_bytes(name));
+            apply_ignore(&ignore, path, is_directory) == Include::No
+                || (!is_directory && ignore.excludes(&path.to_string_lossy()))
         };
         shared.store().remove_from_mirrors(&key, is_excluded)
     })

@@ -9,15 +9,19 @@ use std::ffi::CStr;
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat};
 
+use orc_archive::linux::attributes::{XattrFilter, is_allowed_xattr, is_image_xattr};
+use orc_archive::linux::metadata;
 use orc_archive::linux::walk::{self, Visitor, WalkAction, WalkEntry};
 use orc_base::{Context, Error, Kind as ErrorKind, Result};
 use orc_linux::root::Root;
 
 use crate::executor::cancel::CancelToken;
 use crate::source::entry::{Entry, Kind, Meta};
+use crate::source::links;
 use orc_dockerfile::syntax::ignore::Ignore;
 
 /// Maximum number of files in one source.
@@ -29,6 +33,9 @@ pub(crate) struct View {
     root: Root,
     ignore: Option<Ignore>,
     root_owned: bool,
+    /// Set for a client's directory: the patterns that the build reads, or none for everything. BuildKit sees nothing
+    /// else of it.
+    pub(crate) paths_read: OnceLock<Vec<String>>,
 }
 
 #[derive(Debug)]
@@ -56,6 +63,7 @@ impl View {
             root,
             ignore: None,
             root_owned: false,
+            paths_read: OnceLock::new(),
         }
     }
 
@@ -65,6 +73,7 @@ impl View {
             root,
             ignore,
             root_owned: true,
+            paths_read: OnceLock::new(),
         }
     }
 
@@ -84,29 +93,75 @@ impl View {
     /// Resolves `path`, following symlinks inside the root.
     pub(crate) fn resolve(&self, path: &Path) -> Result<ResolvedPath> {
         let missing = || Error::not_found(format!("/{}: not found", relative(path).display()));
+        let excluded = || missing().within("excluded by the ignore file");
         let resolved = match self.root.canonical(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(missing()),
             other => relative(&other?).to_owned(),
         };
+        if self.ignore.is_some() && resolved != relative(path) {
+            links::follow(
+                &self.root,
+                path,
+                &|link| match self.visibility(link, false) {
+                    Include::Yes => Ok(()),
+                    Include::IfDescendant | Include::No => Err(excluded()),
+                },
+            )?;
+        }
         let fd = self.open(&resolved, OFlags::PATH | OFlags::NOFOLLOW)?;
         let stat = rustix::fs::fstat(&fd)?;
         let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-        if !resolved.as_os_str().is_empty()
-            && self.visibility(&resolved, is_directory) == Include::No
-        {
-            return Err(missing().within("excluded by the ignore file"));
+        let is_visible = match self.visibility(&resolved, is_directory) {
+            Include::Yes => true,
+            Include::IfDescendant => {
+                let all = self.walk(&resolved, &|_, _| Include::Yes, &CancelToken::default())?;
+                !all.is_empty()
+            }
+            Include::No => false,
+        };
+        if !is_visible {
+            return Err(excluded());
         }
         let read_target = || Ok(rustix::fs::readlinkat(&fd, c"", Vec::new())?);
         let kind = entry_kind(&stat, read_target)?.ok_or_else(|| Error::invalid("is a socket"))?;
-        let entry = Entry {
-            path: PathBuf::new(),
-            kind,
-            meta: Meta::from_stat(&stat, self.root_owned),
-        };
+        let mut entry = self.entry(&resolved, Path::new(""), kind, &stat);
+        if self.root_owned && resolved.as_os_str().is_empty() {
+            // No client sends the attributes of the context's own directory.
+            entry.meta.mode = 0o755;
+        }
         Ok(ResolvedPath {
             path: resolved,
             entry,
         })
+    }
+
+    /// The entry for `path`, which is relative to `base`.
+    fn entry(&self, base: &Path, path: &Path, kind: Kind, stat: &Stat) -> Entry {
+        let is_emptied = |ignore: &Ignore| {
+            ignore.has_exceptions()
+                && ignore.excludes(base.join(path).to_string_lossy().trim_end_matches('/'))
+        };
+        let is_emptied = kind == Kind::File && self.ignore.as_ref().is_some_and(is_emptied);
+        Entry {
+            path: path.to_owned(),
+            kind: if is_emptied { Kind::Emptied } else { kind },
+            meta: Meta::from_stat(stat, self.root_owned),
+            is_implied: false,
+        }
+    }
+
+    /// The extended attributes that are copied with one of its files.
+    pub(crate) fn xattrs(&self, file: impl AsFd) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        metadata::selected_xattrs(file.as_fd(), self.xattr_filter())
+    }
+
+    pub(crate) fn xattr_filter(&self) -> XattrFilter {
+        match (self.is_image(), self.paths_read.get()) {
+            (true, _) => is_image_xattr,
+            // As in BuildKit, the capabilities that a file has on the client's host do not get into an image.
+            (false, Some(_)) => |name| is_allowed_xattr(name) && name.starts_with(b"user."),
+            (false, None) => is_allowed_xattr,
+        }
     }
 
     /// Lists the visible descendants of `base` that `filter` accepts, sorted by name with each directory
@@ -147,7 +202,7 @@ impl View {
         open_no_symlinks(self.root.as_fd(), path, flags)
     }
 
-    fn visibility(&self, path: &Path, is_directory: bool) -> Include {
+    pub(crate) fn visibility(&self, path: &Path, is_directory: bool) -> Include {
         match &self.ignore {
             Some(ignore) => apply_ignore(ignore, path, is_directory),
             None => Include::Yes,
@@ -157,7 +212,7 @@ impl View {
 
 pub(crate) fn apply_ignore(ignore: &Ignore, path: &Path, is_directory: bool) -> Include {
     let path = path.to_string_lossy();
-    match ignore.excludes(&path) {
+    match ignore.omits(&path) {
         false => Include::Yes,
         true if is_directory && ignore.may_contain_included(&path) => Include::IfDescendant,
         true => Include::No,
@@ -213,29 +268,12 @@ struct Collector<'a> {
 }
 
 impl Collector<'_> {
-    fn inclusion(&self, visited: &WalkEntry<'_>) -> Include {
-        let is_directory = visited.directory.is_some();
-        match self.view.ignore {
-            Some(_) => {
-                let visible = self
-                    .view
-                    .visibility(&self.base.join(visited.path), is_directory);
-                visible.min((self.filter)(visited.path, is_directory))
-            }
-            None => (self.filter)(visited.path, is_directory),
+    fn visibility(&self, visited: &WalkEntry<'_>) -> Include {
+        if self.view.ignore.is_none() {
+            return Include::Yes;
         }
-    }
-
-    fn entry(&self, visited: &WalkEntry<'_>) -> Result<Option<Entry>> {
-        let read_target = || read_link(visited.parent, visited.name);
-        let Some(kind) = entry_kind(visited.stat, read_target)? else {
-            return Ok(None);
-        };
-        Ok(Some(Entry {
-            path: visited.path.to_owned(),
-            kind,
-            meta: Meta::from_stat(visited.stat, self.view.root_owned),
-        }))
+        let path = self.base.join(visited.path);
+        self.view.visibility(&path, visited.directory.is_some())
     }
 }
 
@@ -246,12 +284,18 @@ fn read_link(parent: BorrowedFd<'_>, name: &CStr) -> Result<std::ffi::CString> {
 impl Visitor for Collector<'_> {
     fn visit(&mut self, visited: &WalkEntry<'_>) -> Result<WalkAction> {
         self.cancel.check()?;
-        let verdict = self.inclusion(visited);
+        let selection = (self.filter)(visited.path, visited.directory.is_some());
+        let verdict = selection.min(self.visibility(visited));
         if verdict == Include::No {
             return Ok(WalkAction::Skip);
         }
-        let Some(entry) = self.entry(visited)? else {
+        let read_target = || read_link(visited.parent, visited.name);
+        let Some(kind) = entry_kind(visited.stat, read_target)? else {
             return Ok(WalkAction::Skip);
+        };
+        let entry = Entry {
+            is_implied: selection == Include::IfDescendant,
+            ..self.view.entry(self.base, visited.path, kind, visited.stat)
         };
         match verdict {
             Include::Yes => {

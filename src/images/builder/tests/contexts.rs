@@ -44,7 +44,9 @@ async fn dockerignore_excludes_files() {
             .unwrap_err();
         assert!(error.to_string().contains("not found"), "{line}: {error}");
     }
-    let error = fixture.build("FROM base\nCOPY *.log a/*.log /y/").await;
+    let error = fixture
+        .build("FROM base\nCOPY *.log a/*.log a/*.txt /y/")
+        .await;
     assert!(!fixture.listing(&error.unwrap()).contains("drop.log"));
 }
 

@@ -311,11 +311,8 @@ async fn invalid_copies_report_errors() {
             "COPY dir /x\nCOPY <<sub /x/\nh\nsub",
             "cannot replace directory /x/sub with a file",
         ),
-        ("COPY --chown=nobody a.txt /x", "`nobody` not found in"),
-        (
-            "COPY --chown=app:nogroup a.txt /x",
-            "`nogroup` not found in",
-        ),
+        ("COPY missing/*.txt /x/", "/missing: not found"),
+        ("COPY dir/*.jar /x/", "/dir/*.jar: not found"),
         ("COPY --chmod=999 a.txt /x", "999"),
         ("COPY --parents missing/x /x/", "not found"),
     ] {
@@ -437,6 +434,7 @@ async fn hard_links_attributes_and_times_are_kept() {
     let tool = std::fs::File::open(fixture.context_path("tool")).unwrap();
     let flags = rustix::fs::XattrFlags::empty();
     rustix::fs::fsetxattr(&tool, "security.capability", &capability, flags).unwrap();
+    rustix::fs::fsetxattr(&tool, "user.origin", b"web", flags).unwrap();
     crate::copy::copy_input::set_time(
         &fixture.context_path("tool"),
         orc_base::Time::from_secs(1_000),
@@ -457,7 +455,7 @@ async fn hard_links_attributes_and_times_are_kept() {
     assert_eq!(inode("d/one"), inode("d/two"));
     let tool = std::fs::File::open(layer(0).join("tool")).unwrap();
     let attributes = orc_archive::linux::metadata::xattrs(std::os::fd::AsFd::as_fd(&tool)).unwrap();
-    assert_eq!(attributes[0].0, b"security.capability");
+    assert_eq!(attributes, [(b"user.origin".to_vec(), b"web".to_vec())]);
     let meta = tool.metadata().unwrap();
     assert_eq!((meta.mtime(), meta.uid()), (1_000, 3));
 }

@@ -166,7 +166,10 @@ async fn failure_names_the_step_and_cancels_the_others() {
         .await
         .unwrap_err();
     let text = error.to_string();
-    assert!(text.starts_with("Dockerfile:4: RUN pause 100"), "{text}");
+    assert!(
+        text.starts_with("Dockerfile:4: process \"/bin/sh -c pause 100"),
+        "{text}"
+    );
     assert!(
         text.ends_with("did not complete successfully: exit code: 7"),
         "{text}"

@@ -3,7 +3,7 @@
 use orc_base::{Error, Result};
 use orc_notation::digest::Digest;
 use orc_notation::git::is_git_source;
-use orc_notation::glob::Glob;
+use orc_notation::glob::{self, Glob};
 
 use crate::chmod::Chmod;
 use crate::graph::{Copy, CopyFrom, InlineFile, Op, Source};
@@ -97,7 +97,8 @@ fn validate_checksum(args: &CopyArgs, checksum: &str) -> Result<()> {
         .map_err(|error| error.within("--checksum"))
 }
 
-/// The step whose filesystem contains the source paths. `None` if the instruction has no local paths.
+/// The step whose filesystem contains the source paths. `None` if the instruction has no local paths, or the
+/// stage no files.
 fn source_step(
     planner: &mut Planner<'_, '_>,
     index: usize,
@@ -117,13 +118,14 @@ fn source_step(
         None => Origin::External(Source::Context(None)),
     };
     let step = planner.step_for(&origin, location.line)?;
-    match step {
-        Some(step) => Ok(Some(step)),
-        None => Err(Error::invalid(format!(
+    let names_a_file = |source: &String| from_root(source) != "/" && !glob::has_wildcards(source);
+    if step.is_none() && args.sources.iter().any(names_a_file) {
+        return Err(Error::invalid(format!(
             "cannot copy from `{}`: it has no files",
             args.from.as_deref().unwrap_or("scratch")
-        ))),
+        )));
     }
+    Ok(step)
 }
 
 /// The sources in order, with consecutive paths grouped together.
@@ -154,6 +156,8 @@ fn sources(args: &CopyArgs, is_add: bool, tree: Option<usize>) -> Vec<CopyFrom> 
                     paths: vec![path],
                 }),
             }
+        } else if from_root(source) == "/" {
+            from.push(CopyFrom::Empty);
         }
     }
     if !args.heredocs.is_empty() {

@@ -41,7 +41,9 @@ pub(crate) fn plan(
     }
     planner.warn_undefined(state, location, std::mem::take(&mut expander.unset));
     let mut mounts = Vec::new();
-    for (number, (raw, options)) in run.mounts.iter().zip(&options).enumerate() {
+    for (raw, options) in run.mounts.iter().zip(&options) {
+        let is_agent = |mount: &&Mount| matches!(mount, Mount::Ssh { .. });
+        let number = mounts.iter().filter(is_agent).count();
         mounts.push(resolve_mount(
             planner,
             index,
@@ -60,11 +62,18 @@ pub(crate) fn plan(
         is_trigger,
     );
     let text = text::with_script(text, run);
+    let mut env = state.environment.entries();
+    if state.environment.get("SSH_AUTH_SOCK").is_none() {
+        env.extend(mounts.iter().find_map(|mount| match mount {
+            Mount::Ssh { target, .. } => Some(format!("SSH_AUTH_SOCK={target}")),
+            _ => None,
+        }));
+    }
     let step = Step {
         parent: state.result,
         argv: argv.clone(),
         files,
-        env: state.environment.entries(),
+        env,
         proxy_env: arguments::proxy_env(planner.stages.options, &state.environment),
         working_dir: state.metadata.config.working_dir.clone(),
         user: state.metadata.config.user.clone(),
@@ -199,22 +208,32 @@ fn resolve_mount(
                 Some(from) => planner.stages.resolve_from(index, from)?,
                 None => Origin::Scratch,
             };
-            let explicit_id = options.id.clone().filter(|id| !id.is_empty());
             let raw_target = options.target.as_deref().unwrap_or_default();
+            let mut id = non_empty(options.id.as_ref()).unwrap_or_else(|| paths::clean(raw_target));
+            if let Some(namespace) = planner.stages.options.args.get("BUILDKIT_CACHE_MOUNT_NS") {
+                id = format!("{namespace}/{id}");
+            }
+            let mut from = planner.step_for(&origin, line)?;
+            let mode = options.mode.unwrap_or(0o755) & 0o777;
+            // As in BuildKit, an owner or a mode asks for an empty cache of its own, unless a source has them.
+            if source == "/" && options.uid.or(options.gid).or(options.mode).is_some() {
+                (id, from) = (format!("{id} {}:{} {mode:o}", owner.0, owner.1), None);
+            }
             Mount::Cache {
-                id: explicit_id.unwrap_or_else(|| paths::clean(raw_target)),
-                from: planner.step_for(&origin, line)?,
+                id,
+                from,
                 source,
                 target: target()?,
                 readonly: options.readonly,
                 sharing: options.sharing,
-                mode: options.mode.unwrap_or(0o755),
+                mode,
                 owner,
             }
         }
         MountKind::Tmpfs => Mount::Tmpfs {
             target: target()?,
             size_bytes: options.size_bytes.filter(|size| *size > 0),
+            readonly: options.readonly,
         },
         MountKind::Secret => secret_mount(state, options, owner)?,
         MountKind::Ssh => Mount::Ssh {

@@ -11,7 +11,7 @@ use crate::syntax::ast::{Argument, Instruction, Kind, Location};
 use crate::syntax::checks::Rule;
 use crate::syntax::environment::MAX_VARIABLES;
 use crate::syntax::expand::Expander;
-use crate::syntax::ports;
+use crate::syntax::{paths, ports};
 
 impl Planner<'_, '_> {
     /// Plans stage `index`, whose dependencies must already be planned. Errors name the line.
@@ -129,9 +129,17 @@ impl Planner<'_, '_> {
                 .add(location, Rule::WorkdirRelativePath, message);
         }
         state.workdir_set = true;
-        let line = state.metadata.apply(&Kind::Workdir(path.into()))?;
-        let path = state.metadata.config.working_dir.clone();
-        let history = self.add_history(state, line.unwrap_or_default(), path == "/")?;
+        let config = &mut state.metadata.config;
+        let (written, path) = (path, paths::absolute(&config.working_dir, path));
+        // As in BuildKit, the config has an absolute path as it is written.
+        config.working_dir = if written.starts_with('/') {
+            written
+        } else {
+            &path
+        }
+        .to_owned();
+        let line = format!("WORKDIR {}", config.working_dir);
+        let history = self.add_history(state, line, path == "/")?;
         if path != "/" {
             let op = Op::MakeDirectory {
                 parent: state.result,

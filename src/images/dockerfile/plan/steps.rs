@@ -117,6 +117,7 @@ fn estimated_size(step: &Step) -> usize {
             .iter()
             .map(|from| match from {
                 CopyFrom::Tree { paths, .. } => lengths(paths),
+                CopyFrom::Empty => 0,
                 CopyFrom::Inline(files) => files.iter().map(|file| file.bytes.len()).sum(),
                 CopyFrom::Url { url, .. } | CopyFrom::Git { url, .. } => url.len(),
             })

@@ -185,7 +185,7 @@ impl Planner<'_, '_> {
             ..file.clone()
         };
         let working_dir = &mut state.metadata.config.working_dir;
-        if !working_dir.is_empty() {
+        if !working_dir.is_empty() && !working_dir.starts_with('/') {
             *working_dir = paths::absolute("/", working_dir);
         }
     }

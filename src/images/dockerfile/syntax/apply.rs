@@ -340,7 +340,7 @@ mod tests {
             "ENV =x",
             "ENV A='x",
             "EXPOSE http",
-            "EXPOSE 0",
+            "EXPOSE -1",
             "EXPOSE 70000",
             "EXPOSE 80/xyz",
             "EXPOSE 9-8",

@@ -69,19 +69,34 @@ impl Ignore {
             .iter()
             .filter_map(|file| file.strip_prefix(&root).ok())
         {
-            let mut pattern = String::new();
-            for c in os::to_slash(name).chars() {
-                match c {
-                    '*' | '?' | '[' | ']' | '\\' | '!' => pattern.extend(['\\', c]),
-                    // A pattern is one line, and is trimmed.
-                    ' ' => pattern.push_str("[ ]"),
-                    c if c.is_whitespace() => pattern.push('?'),
-                    c => pattern.push(c),
-                }
-            }
-            self.add(&pattern)?;
+            self.add_literal(&os::to_slash(name))?;
         }
         Ok(self.patterns.len() > before)
+    }
+
+    /// The rules that exclude only those of `paths` that these exclude.
+    pub fn restricted_to(&self, paths: &[&str]) -> Result<Self> {
+        let mut restricted = Self::default();
+        for path in paths.iter().map(|path| paths::clean(path)) {
+            if self.excludes(&path) {
+                restricted.add_literal(&path)?;
+            }
+        }
+        Ok(restricted)
+    }
+
+    fn add_literal(&mut self, path: &str) -> Result<()> {
+        let mut pattern = String::new();
+        for c in path.chars() {
+            match c {
+                '*' | '?' | '[' | ']' | '\\' | '!' => pattern.extend(['\\', c]),
+                // A pattern is one line, and is trimmed.
+                ' ' => pattern.push_str("[ ]"),
+                c if c.is_whitespace() => pattern.push('?'),
+                c => pattern.push(c),
+            }
+        }
+        self.add(&pattern)
     }
 
     fn add(&mut self, line: &str) -> Result<()> {
@@ -125,6 +140,41 @@ impl Ignore {
             }
         }
         excluded && !matches!(path, "" | ".")
+    }
+
+    /// Whether a build leaves `path` out. BuildKit decides level by level, and a path inherits only the patterns that
+    /// changed the result for one of its parents. So `!logs` does not undo an earlier `**/*.log` inside `logs`.
+    ///
+    /// A file of a context that is not omitted, but that [`Self::excludes`], is present and empty: `logs/.keep` after
+    /// the lines `**`, `!**/.keep` and `logs`.
+    pub fn omits(&self, path: &str) -> bool {
+        if matches!(path, "" | ".") {
+            return false;
+        }
+        let relevant = self
+            .patterns
+            .iter()
+            .filter(|pattern| pattern.glob.matches_or_parent(path));
+        let mut relevant = Vec::from_iter(relevant.map(|pattern| (pattern, false)));
+        if relevant.iter().all(|(pattern, _)| !pattern.is_exception) {
+            return !relevant.is_empty();
+        }
+        let mut omitted = false;
+        for end in path
+            .match_indices('/')
+            .map(|(at, _)| at)
+            .chain([path.len()])
+        {
+            omitted = false;
+            for (pattern, applies) in &mut relevant {
+                *applies = *applies
+                    || (pattern.is_exception == omitted && pattern.glob.matches(&path[..end]));
+                if *applies {
+                    omitted = !pattern.is_exception;
+                }
+            }
+        }
+        omitted
     }
 
     /// Whether an exception may re-include something below the excluded directory `path`.

@@ -46,7 +46,7 @@ pub(crate) fn parse(word: &str) -> Result<Ports> {
     let (from, to) = range.split_once('-').unwrap_or((range, range));
     let number = |text: &str| {
         let digits = text.bytes().all(|byte| byte.is_ascii_digit());
-        text.parse::<u16>().ok().filter(|port| digits && *port > 0)
+        text.parse::<u16>().ok().filter(|_| digits)
     };
     let (from, to) = number(from).zip(number(to)).ok_or_else(invalid)?;
     if from > to || !["tcp", "udp", "sctp"].contains(&lower.as_str()) {

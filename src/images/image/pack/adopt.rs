@@ -16,7 +16,7 @@ use orc_base::{Context, Result, Time};
 use orc_linux::overlay::opaque_xattr;
 
 use crate::pack::layer::{is_opaque, is_whiteout, open};
-use orc_archive::linux::attributes::is_allowed_xattr;
+use orc_archive::linux::attributes::is_image_xattr;
 use orc_archive::linux::metadata;
 use orc_archive::linux::walk::{self, Visitor, WalkAction, WalkEntry};
 
@@ -91,7 +91,7 @@ impl Visitor for Normalizer {
 fn strip_xattrs(file: BorrowedFd<'_>, opaque: bool) -> Result<()> {
     for name in metadata::xattr_names(file)? {
         // Security module labels belong to this host.
-        let keep = is_allowed_xattr(&name) || name.starts_with(b"security.");
+        let keep = is_image_xattr(&name) || name.starts_with(b"security.");
         if keep || (opaque && name == opaque_xattr().as_bytes()) {
             continue;
         }

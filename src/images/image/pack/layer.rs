@@ -14,6 +14,7 @@ use orc_base::{Context, Error, Result, Time};
 use orc_linux::overlay::opaque_xattr;
 
 use crate::pack::mount_stubs::MountStubs;
+use orc_archive::linux::attributes::is_image_xattr;
 use orc_archive::linux::entries::ArchiveBuilder;
 pub use orc_archive::linux::entries::PackStats;
 use orc_archive::linux::metadata;
@@ -89,6 +90,10 @@ pub(super) fn pack(
         stubs,
         fill,
     };
+    // A container's directory, which has stubs, may have inherited ACLs from the data root.
+    if stubs.is_none() {
+        visitor.entries.keep_xattrs(is_image_xattr);
+    }
     visitor.root(directory.as_fd(), options.root)?;
     walk::walk(directory.as_fd(), &mut visitor)?;
     visitor.entries.finish()

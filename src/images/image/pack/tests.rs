@@ -451,6 +451,7 @@ fn individual_entries_are_packed_with_one_owner() {
     let named = |path: &str, archive_name: &str| NamedPath {
         path: root.join(path),
         archive_name: archive_name.into(),
+        is_emptied: false,
     };
     let entries = [
         named("d", "app/d"),
@@ -471,6 +472,7 @@ fn individual_entries_are_packed_with_one_owner() {
     let nameless = [NamedPath {
         path: "/".into(),
         archive_name: "x".into(),
+        is_emptied: false,
     }];
     assert!(listed_files(&nameless, (0, 0), &|_, _| true, &mut Vec::new()).is_err());
 }

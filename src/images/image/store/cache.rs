@@ -121,6 +121,11 @@ impl Store {
         self.record_directory(ingest, mount, CacheKind::Mount, description)
     }
 
+    /// Makes a cache mount start afresh, unless another build is using it. Blocking.
+    pub fn discard_cache_mount(&self, id: &str) -> Result<()> {
+        self.0.cache_mounts.discard(id)
+    }
+
     pub(super) fn record_directory(
         &self,
         ingest: &Ingest,

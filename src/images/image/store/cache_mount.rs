@@ -23,6 +23,8 @@ use orc_notation::digest::Digest;
 use orc_archive::linux::removal;
 
 const TRASH_PREFIX: &str = ".gone-";
+/// The mode of a directory until its first user has initialized it.
+const FRESH_MODE: u32 = 0o1700;
 
 /// All cache mounts under one directory. Clones share state.
 #[derive(Debug, Clone)]
@@ -56,7 +58,7 @@ impl CacheMount {
         self.path.clone()
     }
 
-    /// Whether the directory is empty, in which case the caller sets its owner, mode and initial content.
+    /// Whether the directory is new, in which case the caller sets its initial content, its owner, and last its mode.
     pub fn is_fresh(&self) -> bool {
         self.fresh
     }
@@ -170,8 +172,8 @@ impl CacheMounts {
 
     fn create_dir(&self, name: &str) -> Result<bool> {
         let path = self.path(name);
-        fs::create_dir_all(&path, 0o755).context(|| format!("create {}", path.display()))?;
-        Ok(std::fs::read_dir(&path)?.next().is_none())
+        fs::create_dir_all(&path, FRESH_MODE).context(|| format!("create {}", path.display()))?;
+        Ok(orc_base::os::mode(&path.metadata()?) & 0o1777 == FRESH_MODE)
     }
 
     pub(crate) fn list(&self) -> Result<Vec<String>> {
@@ -207,6 +209,15 @@ impl CacheMounts {
                 Ok(true)
             }
         }
+    }
+
+    /// Deletes the directories of `id` that are not in use.
+    pub(crate) fn discard(&self, id: &str) -> Result<()> {
+        let stem = format!("{}-", Digest::of(id.as_bytes()).hex());
+        for name in self.list()?.iter().filter(|name| name.starts_with(&stem)) {
+            self.move_to_trash(&key(name))?;
+        }
+        self.empty_trash()
     }
 
     /// Deletes the directories that are pending deletion. Continues after errors and returns them all.

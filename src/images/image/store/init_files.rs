@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::Result;
 
-use orc_archive::linux::attributes::{ACCESS_ACL, DEFAULT_ACL, is_allowed_xattr, set_xattr};
+use orc_archive::linux::attributes::{is_image_xattr, set_xattr};
 use orc_archive::linux::metadata;
 
 /// An empty file by which applications detect that they run in a container.
@@ -50,7 +50,7 @@ fn copy_attributes(from: &Path, to: &Path) -> Result<()> {
     fchown(&to, Some(metadata.uid()), Some(metadata.gid()))?;
     to.set_permissions(metadata.permissions())?;
     for name in metadata::xattr_names(from.as_fd())? {
-        if (is_allowed_xattr(&name) || name == ACCESS_ACL || name == DEFAULT_ACL)
+        if is_image_xattr(&name)
             && let Some(value) = metadata::xattr(from.as_fd(), &name)?
         {
             set_xattr(to.as_fd(), &name, &value)?;

@@ -19,46 +19,25 @@ use orc_archive::linux::unpack::Unpacker;
 use orc_archive::reader::Reader;
 use orc_archive::stream::{self, StreamMonitor, read_full};
 
-/// Unpacks the tar archive `source`, compressed or not, into an open directory. `owner` overrides the
-/// archive's ownership. Calls `check_cancelled` before each entry. Blocking.
+/// Unpacks the tar archive `source`, compressed or not, into an open directory, which keeps its own attributes.
+/// `owner` overrides the archive's ownership. Calls `check_cancelled` before each entry. Blocking.
+///
+/// It is as lenient as Go's tar reader, and returns whether the archive had an end marker. Docker's CLI sends none
+/// after appending a Dockerfile to a context.
 pub fn unpack(
     source: impl Read + Send,
     directory: impl AsFd,
     owner: Option<(u32, u32)>,
     limits: Limits,
     check_cancelled: &(dyn Fn() -> Result<()> + Sync),
-) -> Result<()> {
-    extract(source, directory, owner, limits, false, check_cancelled)
-}
-
-/// Like [`unpack`], but as lenient as Go's tar reader: after appending a Dockerfile, Docker's CLI sends
-/// neither the final padding nor the end marker. The transport detects truncation.
-pub fn unpack_context(
-    source: impl Read + Send,
-    directory: impl AsFd,
-    limits: Limits,
-    check_cancelled: &(dyn Fn() -> Result<()> + Sync),
-) -> Result<()> {
-    extract(source, directory, None, limits, true, check_cancelled)
-}
-
-fn extract(
-    source: impl Read + Send,
-    directory: impl AsFd,
-    owner: Option<(u32, u32)>,
-    limits: Limits,
-    lenient: bool,
-    check_cancelled: &(dyn Fn() -> Result<()> + Sync),
-) -> Result<()> {
+) -> Result<bool> {
     let watch = StreamMonitor::default();
     let directory = PathBuf::from(format!("/proc/self/fd/{}", directory.as_fd().as_raw_fd()));
-    stream::with_uncompressed(source, &limits, &watch, |stream| {
-        let mut reader = if lenient {
-            Reader::lenient(stream)
-        } else {
-            Reader::new(stream)
-        };
-        let mut tree = Unpacker::new(&directory, limits)?.reporting_holes(&watch);
+    stream::with_uncompressed_ignoring_trailer(source, &limits, &watch, |stream| {
+        let mut reader = Reader::lenient(stream);
+        let mut tree = Unpacker::new(&directory, limits)?
+            .keeping_root()
+            .reporting_holes(&watch);
         while let Some(mut entry) = reader.next_entry()? {
             check_cancelled()?;
             reject_whiteout(&entry)?;
@@ -68,14 +47,9 @@ fn extract(
             }
             tree.write_entry(&entry, &mut |sink| reader.read_data(sink))?;
         }
-        if !lenient && !reader.has_end_marker() {
-            return Err(Error::invalid(
-                "missing end-of-archive marker: the archive is truncated",
-            ));
-        }
-        tree.finish()
-    })?;
-    Ok(())
+        tree.finish()?;
+        Ok(reader.has_end_marker())
+    })
 }
 
 fn reject_whiteout(entry: &Entry) -> Result<()> {
@@ -105,7 +79,7 @@ pub fn is_archive(mut file: &File) -> Result<bool> {
     let has_entry = |stream: &mut dyn Read| -> Result<bool> {
         // Enough for one header and its extended headers.
         let stream = BufReader::new(stream.take(4 << 20));
-        Ok(matches!(Reader::new(stream).next_entry(), Ok(Some(_))))
+        Ok(matches!(Reader::lenient(stream).next_entry(), Ok(Some(_))))
     };
     let decoder = compression.decoder(BufReader::new(file));
     let mut decoder = decoder.context(|| "detect the archive format")?;

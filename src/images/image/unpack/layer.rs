@@ -59,6 +59,7 @@ fn write(
     options: &mut Options<'_>,
 ) -> Result<UnpackStats> {
     let monitor = options.monitor;
+    orc_archive::linux::attributes::remove_acls(directory)?;
     let mut target = Unpacker::new(directory, options.limits)?
         .reporting_holes(monitor)
         .keeping_zeros(options.origin == Origin::Build);

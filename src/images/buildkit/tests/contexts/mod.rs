@@ -31,13 +31,7 @@ fn run_sequence(transport: Transport, seed: u64) {
         }
         let (image, sent) = daemon.build(transport, &project, None);
         let (log, ignore, read) = (&project.log, project.ignore(), project.entries_read());
-        // In place, a build also follows symlinks that are excluded.
-        let reference = if ignore.is_empty() {
-            Transport::InPlace
-        } else {
-            transport
-        };
-        let (expected, _) = Daemon::new().build(reference, &project, None);
+        let (expected, _) = Daemon::new().build(Transport::InPlace, &project, None);
         assert_eq!(
             image.as_ref().ok(),
             expected.as_ref().ok(),
@@ -100,12 +94,24 @@ fn unread_files_are_not_opened_and_leave_the_mirror() {
 }
 
 #[test]
+fn an_emptied_file_arrives_without_being_opened() {
+    let mut project = Project::with_files(&["a/keep", "b/keep"]);
+    let secret = project.root.join("b/keep");
+    std::os::unix::fs::chown(&secret, Some(999), None).unwrap();
+    fs::set_permissions(&secret, fs::Permissions::from_mode(0o600)).unwrap();
+    project.configure("COPY b/keep /", "**\n!**/keep\nb");
+    let build = |transport| Daemon::new().build(transport, &project, None).0.unwrap();
+    assert_eq!(build(Transport::Orc), build(Transport::InPlace));
+}
+
+#[test]
 fn an_excluded_directory_that_a_step_names_is_sent_once() {
     let (mut project, daemon) = (Project::with_files(&["a/b", "b"]), Daemon::new());
     let mut build = |instructions, rules| {
         project.configure(instructions, rules);
         let (image, sent) = daemon.build(Transport::Orc, &project, None);
-        image.unwrap();
+        // Nothing in `a` is included, so the step does not find it.
+        assert_eq!(image.is_ok(), instructions.is_empty());
         sent
     };
     assert_eq!(build("COPY a/* b /x/", "a\n!a/a"), names(["a", "b"]));

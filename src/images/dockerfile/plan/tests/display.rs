@@ -116,7 +116,9 @@ impl fmt::Display for Mount {
                     None => Ok(()),
                 }
             }
-            Self::Tmpfs { target, size_bytes } => match size_bytes {
+            Self::Tmpfs {
+                target, size_bytes, ..
+            } => match size_bytes {
                 Some(size) => write!(f, "{target} memory of {size} bytes"),
                 None => write!(f, "{target} memory"),
             },
@@ -156,6 +158,7 @@ impl fmt::Display for Copy {
         for from in &self.from {
             match from {
                 CopyFrom::Tree { step, paths } => writeln!(f, "    from #{step} {paths:?}")?,
+                CopyFrom::Empty => writeln!(f, "    from nothing")?,
                 CopyFrom::Inline(files) => {
                     for file in files {
                         let text = String::from_utf8_lossy(&file.bytes);

@@ -78,7 +78,13 @@ fn check_outcome(
     outcome: &Result<Vec<PathBuf>>,
 ) -> Option<String> {
     // Like Docker's, `import` accepts an unpadded end.
-    let is_tolerated = case.is_unpadded && reader.name == "import";
+    // A build reads whatever Go's tar reader does, which stops before the end of the stream.
+    let is_build = reader.whiteout_mode == WhiteoutMode::Build;
+    let is_tolerated = is_build || (case.is_unpadded && reader.name == "import");
+    let has_trailer = ["gzip", "bzip2"].iter().any(|name| {
+        case.name
+            .ends_with(&format!("{name} with garbage behind it"))
+    });
     let lacks_digest = case.needs_digest && !reader.verifies_digest && !is_tolerated;
     match (case.expected(reader.whiteout_mode), outcome) {
         (_, Err(error)) if !is_one_line(&error.to_string()) => {
@@ -87,6 +93,7 @@ fn check_outcome(
         (Expected::Contained, _) => None,
         (_, Err(_)) if reader.rejects_all => None,
         (_, Ok(_)) if reader.rejects_all => Some("is taken for images".into()),
+        (_, Ok(_)) if is_build && has_trailer => None,
         (_, Err(_)) if lacks_digest => None,
         (_, Ok(_)) if lacks_digest => Some("is accepted without a digest".into()),
         (Expected::Rejected(_), Ok(_)) => Some("is not refused".into()),
