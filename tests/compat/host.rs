@@ -20,6 +20,7 @@ impl ScenarioRun {
         let run =
             Self(std::env::temp_dir().join(format!("orc-compat-{}-{number}", std::process::id())));
         fs::create_dir(&run.0)?;
+        fs::copy("tests/compat/generate/files.py", run.0.join("files.py"))?;
         let orc = std::env::var_os("ORC").map_or(
             std::env::current_exe()?.with_file_name("orc"),
             PathBuf::from,
