@@ -46,6 +46,7 @@ class Case:
     def __init__(self, seed):
         self.seed, self.random = seed, random.Random(seed)
         self.entries, self.commands, self.options, self.stages, self.count = {}, [], [], [], 0
+        self.cache_sources = {}
 
     def pick(self, *choices):
         return self.random.choice(choices)
@@ -207,7 +208,9 @@ class Case:
         options += self.maybe(30, "uid=1000", "uid=1000,gid=1000", "uid=0", "mode=0700", "gid=50,mode=0750")
         options += self.maybe(5, "ro")
         if self.stages and self.chance(35):
-            options += [f"from={self.pick(*self.stages)},source=/work/{self.pick('', self.directory())}"]
+            # One source for each stage: in BuildKit, a cache shares files with that of a directory inside it.
+            stage = self.pick(*self.stages)
+            options += [f"from={stage},source=/work/{self.cache_sources.setdefault(stage, self.pick('', self.directory()))}"]
         return target, ["type=cache", *options]
 
     def mount(self):
