@@ -9,6 +9,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use orc_transcript::{Journal, Outcome, Scenario, Step};
 
+/// What scenarios find in `/run/compat`.
+const HELPERS: [(&str, &str); 5] = [
+    (".", "lib.sh"),
+    ("generate", "files.py"),
+    ("observe", "observe.sh"),
+    ("observe", "probe.sh"),
+    ("observe", "upstream.py"),
+];
+
 /// The files of one run. Dropping it removes them.
 pub(crate) struct ScenarioRun(PathBuf);
 
@@ -20,16 +29,14 @@ impl ScenarioRun {
         let run =
             Self(std::env::temp_dir().join(format!("orc-compat-{}-{number}", std::process::id())));
         fs::create_dir(&run.0)?;
-        fs::copy("tests/compat/generate/files.py", run.0.join("files.py"))?;
         let orc = std::env::var_os("ORC").map_or(
             std::env::current_exe()?.with_file_name("orc"),
             PathBuf::from,
         );
         symlink(fs::canonicalize(orc)?, run.0.join("orc"))?;
         symlink(fs::canonicalize("target/images")?, run.0.join("images"))?;
-        fs::copy("tests/compat/lib.sh", run.0.join("lib.sh"))?;
-        for name in ["observe.sh", "probe.sh", "upstream.py"] {
-            fs::copy(format!("tests/compat/observe/{name}"), run.0.join(name))?;
+        for (directory, name) in HELPERS {
+            fs::copy(format!("tests/compat/{directory}/{name}"), run.0.join(name))?;
         }
         for (index, scenario) in scenarios.iter().enumerate() {
             let journal = Journal::new(Path::new("/run/compat"), index);

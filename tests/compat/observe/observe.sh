@@ -47,7 +47,7 @@ deliberate() {
     if has 'host name compat' && ! has 'namespace net of the host'; then
         echo '/^(env HOSTNAME|hostname file|hosts <address|name compat)/d'
     elif has 'namespace net of the host' && has 'hosts .* \(extra\|nas\)$'; then
-        echo '/^hosts /{/extra|nas/!d}; /^name compat/d'
+        echo '/^hosts /{/extra|nas/!d}; /^name compat/d; s/<gateway>/127.0.0.1/'
     fi
 }
 

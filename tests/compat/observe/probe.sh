@@ -54,9 +54,24 @@ first_process() {
     allowed 'write to /proc/1/fd/1' sh -c ': >>/proc/1/fd/1'
 }
 
+# The lines of mountinfo, without the mounts that another covers, and those below them.
+visible_mounts() {
+    awk '{ line[NR] = $0; id[NR] = $1; parent[$1] = $2; path[$1] = $5 } END {
+        for (mount in parent) if (parent[mount] in path && path[parent[mount]] == path[mount]) cover[parent[mount]] = mount
+        for (i = 1; i <= NR; i++) {
+            below = ""
+            for (mount = id[i]; mount in parent; mount = parent[mount]) {
+                if (mount in cover && cover[mount] != below) break
+                below = mount
+            }
+            if (!(mount in parent)) print line[i]
+        }
+    }' /proc/self/mountinfo
+}
+
 mounts() {
     # The masks and cgroup hierarchies differ between kernels. The file system's own options are those of tmpfs and devpts.
-    awk '$5 !~ "^/(proc|sys)/" || $5 == "/proc/sys" {
+    visible_mounts | awk '$5 !~ "^/(proc|sys)/" || $5 == "/proc/sys" {
         propagation = ""
         for (i = 7; $i != "-"; i++) { sub(/:.*/, "", $i); propagation = propagation " " $i }
         options = ""
@@ -65,8 +80,8 @@ mounts() {
         # Where an engine keeps init is its own business.
         if ($5 == "/sbin/docker-init") print "mount", $5, substr($6, 1, 2)
         else print "mount", $5, $(i + 1), $6 propagation options
-    }' /proc/self/mountinfo | sort
-    for path in $(awk '$5 !~ "^/(proc|sys)" { print $5 }' /proc/self/mountinfo | sort -u) /.dockerenv /etc/mtab /etc /tmp /run; do
+    }' | sort
+    for path in $(visible_mounts | awk '$5 !~ "^/(proc|sys)" { print $5 }' | sort -u) /.dockerenv /etc/mtab /etc /tmp /run; do
         [ ! -e "$path" ] || stat -c 'file %N %F %a %u:%g' "$path" | sed 's/ empty / /; s/pts\/[0-9]*/pts/'
         if [ -w "$path" ]; then echo "may write to $path"; fi
     done

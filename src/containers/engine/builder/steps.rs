@@ -438,7 +438,7 @@ impl StepContainer {
                     gid: None,
                     readonly: *readonly,
                     exec: true,
-                    options: Vec::new(),
+                    options: vec!["dev".into()],
                 },
                 StepMount::Agent {
                     socket,
