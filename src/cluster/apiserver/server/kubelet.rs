@@ -119,7 +119,7 @@ impl KubeletServer {
         let subresources: &[&str] = match path.split('/').next() {
             Some("metrics") => &["metrics"],
             Some("stats") => &["stats"],
-            Some("pods") => &["pods", "proxy"],
+            Some("pods" | "runningpods") => &["pods", "proxy"],
             Some("healthz") => &["healthz", "proxy"],
             _ => &["proxy"],
         };

@@ -371,7 +371,7 @@ fn translates_each_volume_type() {
         (
             json!({ "emptyDir": { "medium": "Memory", "sizeLimit": "1Mi" } }),
             json!({ "subPathExpr": "x/$(POD)" }),
-            "v/x/p-1:/v rw mode=2777,gid=7,x-orc.stays,size=1048576; mkdir v/x/p-1",
+            "v/x/p-1:/v rw mode=3777,gid=7,x-orc.stays,size=1048576; mkdir v/x/p-1",
         ),
         (
             json!({ "secret": { "secretName": "s" } }),

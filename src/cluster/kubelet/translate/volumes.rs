@@ -180,7 +180,9 @@ pub(crate) fn empty_dir(
                 .filter(|bytes| *bytes > 0)
                 .min();
             let access = access(desired);
-            Ok(Backing::Empty(tmpfs_options(size, access.mode, access.gid)))
+            // The kubelet leaves a tmpfs its sticky bit.
+            let mode = access.mode | 0o1000;
+            Ok(Backing::Empty(tmpfs_options(size, mode, access.gid)))
         }
         medium => Err(Error::unsupported(format!(
             "emptyDir medium {medium} is not supported: use Memory, or omit the medium"

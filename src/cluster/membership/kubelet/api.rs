@@ -8,9 +8,10 @@ use orc_apiserver::server::state::Metrics;
 use orc_base::{Error, Result};
 use orc_engine::Engine;
 use orc_kubelet::PodSnapshot;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
+use crate::kubelet::containers::running_pods;
 use crate::kubelet::metrics;
 pub(crate) use crate::kubelet::summary::Sources;
 
@@ -43,15 +44,27 @@ async fn get(sources: &Sources, daemon_metrics: &Metrics, path: &str) -> Result<
         "metrics/probes" => metrics::probes(&sources.agent.pods()),
         "metrics/resource" => metrics::resource(sources).await?,
         "metrics/slis" => orc_apiserver::metrics::health_checks(&[("ping", "healthz", true)]),
-        "pods" => {
-            let pods = sources.agent.pods();
-            json!({ "kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": Vec::from_iter(pods.iter().map(PodSnapshot::object)) }).to_string()
-        }
+        "pods" => pod_list(
+            sources
+                .agent
+                .pods()
+                .iter()
+                .map(PodSnapshot::object)
+                .cloned()
+                .collect(),
+        ),
+        "runningpods" => pod_list(running_pods(&*sources.engine).await?),
         "stats/summary" => serde_json::to_string(&sources.summary().await?)?,
         _ => {
             return Err(Error::not_found(
-                "the node serves only /healthz, /metrics, /metrics/cadvisor, /metrics/probes, /metrics/resource, /metrics/slis, /pods and /stats/summary",
+                "the node serves only /healthz, /metrics, /metrics/cadvisor, /metrics/probes, /metrics/resource, /metrics/slis, /pods, /runningpods and /stats/summary",
             ));
         }
     })
+}
+
+fn pod_list(pods: Vec<Value>) -> String {
+    let mut list = json!({ "kind": "PodList", "apiVersion": "v1", "metadata": {} });
+    list["items"] = pods.into();
+    list.to_string()
 }

@@ -61,6 +61,7 @@ spec:
       echo "disk: $(stat -c '%a %u:%g' /disk)"
       echo shared > /part/file; echo "part: $(cat /disk/x/facts/file)"
       echo "memory: $(df -k /memory | awk 'END { print $2 }') KiB"
+      stat -c 'mode in memory: %a %u:%g' /memory /memory-part
       grep CapEff /proc/self/status
       cat /host/ostype
       echo done > /dev/termination-log
@@ -72,6 +73,7 @@ spec:
     - {name: disk, mountPath: /disk}
     - {name: disk, mountPath: /part, subPathExpr: "x/$(POD)"}
     - {name: memory, mountPath: /memory}
+    - {name: memory, mountPath: /memory-part, subPath: s}
     - {name: host, mountPath: /host, readOnly: true}
   volumes:
   - {name: conf, configMap: {name: conf}}
