@@ -7,10 +7,11 @@
 mod patch;
 
 use libfuzzer_sys::{Corpus, fuzz_target};
-use orc_base::Time;
 use orc_kube::kinds::POD;
-use orc_kube::{Object, Patch, WriteOptions};
+use orc_kube::{Object, Patch};
 use serde_json::Value;
+
+use patch::{entries, go_form, last_applied, typed};
 
 fuzz_target!(|bytes: &[u8]| -> Corpus {
     let Ok([live, change]) = serde_json::from_slice::<[Value; 2]>(bytes) else {
@@ -19,34 +20,24 @@ fuzz_target!(|bytes: &[u8]| -> Corpus {
     let Ok(mut live) = Object::from_value(live) else {
         return Corpus::Reject;
     };
-    let (typed, now) = (
-        (&POD, &orc_kube::schema::shapes().kind_shape(&POD)),
-        Time::from_secs(1),
-    );
-    patch::managed::track(typed, &Object::default(), &mut live, "first", None, now);
     for kind in [Patch::Json, Patch::Merge, Patch::Strategic] {
-        match patch::apply(&POD, &live, &kind(change.clone())) {
-            Ok(mut patched) => {
-                patch::managed::track(typed, &live, &mut patched, "second", None, now)
-            }
-            Err(status) => assert!(status.code() < 500, "{}", status.message()),
+        if let Err(status) = patch::apply(&POD, &live, &kind(change.clone())) {
+            assert!(status.code() < 500, "{}", status.message());
         }
     }
     if let Ok(config) = Object::from_value(change) {
-        for force in [false, true] {
-            let options = WriteOptions {
-                force,
-                ..WriteOptions::by("second")
-            };
-            if let Err(status) =
-                patch::managed::apply(typed, Some(&live), &config, &options, None, now)
-            {
-                assert!(
-                    !force || status.code() != 409,
-                    "a forced apply has no conflicts"
-                );
-            }
-        }
+        let mut owners = entries::read_submitted(&POD, &config, &live);
+        entries::limit_updaters(&mut owners);
+        entries::write(&mut live, owners);
+        go_form::convert(&POD, live.as_map_mut());
+        let shape = orc_kube::schema::shapes().kind_shape(&POD);
+        let (live, config) = (live.into_value(), config.into_value());
+        typed::key_errors(&shape, &config);
+        last_applied::unchanged_fields(&shape, &live);
+        let merged = typed::merge(&shape, &live, &config);
+        let applied = typed::with_parents(&shape, &typed::fields(&shape, &config));
+        let pruned = typed::without(&shape, &merged, &applied);
+        typed::compare(&shape, &live, &pruned).changed.paths();
     }
     Corpus::Keep
 });

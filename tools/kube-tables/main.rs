@@ -107,11 +107,36 @@ fn messages(types: &Types) -> Result<BTreeMap<String, String>> {
             let json = Some(field.json_name()).filter(|json| !json.is_empty());
             // The alternatives of a union have no JSON names.
             let json = json.or(name.contains("JSONSchemaPropsOr").then_some(number));
-            line += &format!(" {number}:{}:{shape}", json.unwrap_or("+"));
+            let presence = presence(field, &shape);
+            line += &format!(" {number}:{}:{shape}{presence}", json.unwrap_or("+"));
         }
         messages.insert(name, line);
     }
     Ok(messages)
+}
+
+/// The suffix of a field that is in the JSON even if it has its zero value. `omitempty` has no effect on a struct.
+fn presence(field: &Field, shape: &str) -> &'static str {
+    let has = |option| {
+        field
+            .tag("json")
+            .split(',')
+            .skip(1)
+            .any(|other| other == option)
+    };
+    let is_pointer = field.go_type.starts_with('*');
+    let is_struct =
+        shape.starts_with('@') || matches!(shape, "time" | "micro" | "quantity" | "intstr" | "raw");
+    if field.json_name().is_empty()
+        || has("omitzero")
+        || has("omitempty") && (is_pointer || !is_struct)
+    {
+        ""
+    } else if is_pointer && is_struct {
+        "?!"
+    } else {
+        "!"
+    }
 }
 
 /// Converts a Go type in `package` to the notation of `messages.txt`.
@@ -256,9 +281,12 @@ fn reads_tags_markers_and_inlined_structs() {
     let messages = messages(&types).expect("all referenced types are declared");
     assert_eq!(
         messages["x.v1.Thing"],
-        " 1:metadata:@meta.v1.ObjectMeta 2:+:@x.v1.Common"
+        " 1:metadata:@meta.v1.ObjectMeta! 2:+:@x.v1.Common"
     );
-    assert_eq!(messages["x.v1.Common"], " 6:ports:[@x.v1.Port] 7:args:[s]");
+    assert_eq!(
+        messages["x.v1.Common"],
+        " 6:ports:[@x.v1.Port]! 7:args:[s]!"
+    );
     assert_eq!(messages["x.v1.Port"], " 1:name:s?");
     let rules = |name| merge_rules(&types, name).expect("all referenced types are declared");
     assert_eq!(

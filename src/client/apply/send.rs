@@ -4,8 +4,6 @@ use orc_kube::{Object, Objects, Patch, Reason, Status, Target, WriteOptions};
 
 use crate::manifest::Manifest;
 
-pub(crate) const FIELD_MANAGER: &str = "orc";
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApplyOutcome {
     Created,
@@ -43,7 +41,7 @@ pub fn options(dry_run: bool, force: bool) -> WriteOptions {
         dry_run,
         force,
         validation: orc_kube::FieldValidation::Strict,
-        ..WriteOptions::by(FIELD_MANAGER)
+        ..WriteOptions::by(WriteOptions::APPLY_MANAGER)
     }
 }
 

@@ -74,7 +74,10 @@ pub(crate) fn apply(paths: &Paths<'_>, object: &mut Object, scale: &Object) -> R
             scale.kind()
         )));
     }
-    let replicas = match scale.at(&["spec", "replicas"]) {
+    let replicas = match scale
+        .at(&["spec", "replicas"])
+        .filter(|value| !value.is_null())
+    {
         None => Some(0),
         Some(value) => value.as_i64().filter(|n| i32::try_from(*n).is_ok()),
     };
@@ -88,18 +91,4 @@ pub(crate) fn apply(paths: &Paths<'_>, object: &mut Object, scale: &Object) -> R
     }
     object.set(&paths.spec_replicas, replicas);
     Ok(())
-}
-
-/// The partial object that has the intent of an applied Scale.
-pub(crate) fn as_applied(paths: &Paths<'_>, object: &Object, scale: &Object) -> Object {
-    let mut applied = Object::new(
-        object.api_version(),
-        object.kind(),
-        object.namespace(),
-        object.name(),
-    );
-    if let Some(replicas) = scale.at(&["spec", "replicas"]) {
-        applied.set(&paths.spec_replicas, replicas.clone());
-    }
-    applied
 }

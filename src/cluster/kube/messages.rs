@@ -3,7 +3,7 @@
 //! Each line is one message: its name, then `number:name:type` for each field. The types are `s` (string),
 //! `i` (integer), `b` (bool), `f` (double), `bytes`, `@name` (another message), and those in `scalar`. `[t]`
 //! is a list and `{t}` a map with string keys. `t?` is a pointer in Kubernetes' Go types, so an explicit zero
-//! is kept. The name `+` marks a message whose fields are inlined into its parent in JSON.
+//! is kept. `t!` is in the JSON even if it has its zero value. The name `+` marks a message whose fields are inlined into its parent in JSON.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
@@ -55,6 +55,8 @@ pub struct Field {
     pub value: Type,
     /// Whether the Go field is a pointer, in which case a zero value is kept.
     pub pointer: bool,
+    /// Whether Go's JSON has the field even if it was never set.
+    pub always_present: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +102,8 @@ fn parse_field(text: &'static str) -> (u32, Field) {
     let number = part().parse().expect("parse the field number");
     let name = Some(part()).filter(|name| *name != "+");
     let typ = part();
+    let always_present = typ.ends_with('!');
+    let typ = typ.trim_end_matches('!');
     let pointer = typ.ends_with('?');
     let typ = typ.trim_end_matches('?');
     let inside = |open, close| typ.strip_prefix(open)?.strip_suffix(close);
@@ -114,6 +118,7 @@ fn parse_field(text: &'static str) -> (u32, Field) {
         cardinality,
         value,
         pointer,
+        always_present,
     };
     (number, field)
 }
@@ -174,6 +179,7 @@ mod tests {
         assert_eq!(spec[&2].value, Type::Message("core.v1.Container"));
         assert_eq!(spec[&7].cardinality, Cardinality::Map);
         assert!(spec[&4].pointer && !spec[&11].pointer);
+        assert!(spec[&2].always_present && !spec[&7].always_present);
         assert_eq!(message("core.v1.Volume").unwrap().fields[&2].name, None);
     }
 }

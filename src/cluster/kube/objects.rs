@@ -217,6 +217,8 @@ pub struct WriteOptions {
 }
 
 impl WriteOptions {
+    /// The field manager of `orc apply`. Its objects are decoded as leniently as those of a client-side apply.
+    pub const APPLY_MANAGER: &str = "orc";
     /// With this field manager, an administrator can create an object that only earlier releases accepted.
     pub const RESTORE_MANAGER: &str = "orc-restore";
 

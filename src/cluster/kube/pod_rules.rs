@@ -39,8 +39,11 @@ pub fn is_static(uid: &str) -> bool {
 }
 
 /// Rejects a static pod that refers to another object, because its mirror pod would give the node access to
-/// that object.
+/// that object. A node does not admit its static pods, so their OS is checked here too.
 pub fn check_static(pod: &Object) -> Result<(), String> {
+    if pod.text(&["spec", "os", "name"]) == "windows" {
+        return Err("spec.os.name: all nodes run Linux".into());
+    }
     find_reference(pod.get(&["spec"])).map_or(Ok(()), |field| {
         Err(format!(
             "{field}: a static pod may not refer to other API objects"
@@ -67,12 +70,9 @@ fn find_reference(value: &Value) -> Option<&str> {
 /// change it.
 pub const RUNTIME_HANDLER: &str = "orc.dev/runtime-handler";
 
-/// Rejects a pod whose OS or namespace settings no node can provide.
+/// Rejects a pod whose namespace settings no node can provide.
 pub fn check_isolation(pod: &Object) -> Result<(), String> {
     let spec = pod.get(&["spec"]);
-    if spec["os"]["name"] == "windows" {
-        return Err("spec.os.name: all nodes run Linux".into());
-    }
     let mut shared = ["hostNetwork", "hostPID", "hostIPC"].into_iter();
     match shared.find(|field| spec["hostUsers"] == false && spec[field] == true) {
         Some(field) => Err(format!(

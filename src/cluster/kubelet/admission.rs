@@ -45,6 +45,15 @@ pub(crate) fn check(
             format!("Failed to admit pod as the `{OS_LABEL}` label doesn't match node label");
         return reject("PodOSSelectorNodeLabelDoesNotMatch", message);
     }
+    if desired
+        .spec()
+        .os
+        .as_ref()
+        .is_some_and(|os| os.name != "linux")
+    {
+        let message = "Failed to admit pod as the OS field doesn't match node OS";
+        return reject("PodOSNotSupported", message);
+    }
     if pod.priority < CRITICAL_PRIORITY {
         check_pressure(desired, node)?;
         let allocatable = node

@@ -4,18 +4,14 @@ record.sh starts the server. ../README.md describes the output.
 """
 
 import copy
-import http.client
 import json
 import re
-import ssl
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import yaml  # type: ignore[import-untyped]
-
-Json = Any
+from server import Json, dump, escape, send
 
 STRINGS = ["", "a", "A b", "a.b", "A_b", "x.io/a", "/a", "../a", "10.0.0.1"]
 SCALARS: dict[str, list[Json]] = {
@@ -30,17 +26,13 @@ SCALARS: dict[str, list[Json]] = {
 # Generated values.
 VOLATILE = re.compile(r"controller-uid$|/(nodePort|healthCheckNodePort|clusterIP|clusterIPs/0)$")
 
-server = http.client.HTTPSConnection("127.0.0.1", 6443, context=ssl.create_default_context(cafile=sys.argv[1]))
 schemas: dict[str, Json] = {}
 
 
 def call(path: str, body: Json = None, method: str = "") -> Json:
     """Returns None if the server refuses the request."""
-    headers = {"Authorization": "Bearer test", "Content-Type": "application/json" + "-patch+json" * (method == "PATCH")}
-    server.request(method or ("POST" if body else "GET"), path, body and json.dumps(body), headers)
-    response = server.getresponse()
-    text = response.read()
-    return json.loads(text) if response.status < 300 else None
+    code, answer = send(method or ("POST" if body else "GET"), path, body, "json" + "-patch+json" * (method == "PATCH"))
+    return answer if code < 300 else None
 
 
 def resolve(schema: Json) -> tuple[str, Json]:
@@ -59,10 +51,6 @@ def samples(schema: Json, current: Json = None) -> list[Json]:
     if "enum" in schema:
         return ["", "a", *schema["enum"][:8]]
     return STRINGS if schema["type"] == "string" else [{}]
-
-
-def escape(key: str | int) -> str:
-    return str(key).replace("/", "~1")
 
 
 def variants(pointer: str, schema: Json, value: Json) -> Iterator[tuple[str, list[Json]]]:
@@ -110,10 +98,6 @@ def patch(pointer: str, value: Json) -> Json:
     """For a list's item, `add` would insert."""
     operation = "remove" if value is None else "replace" if pointer.split("/")[-1].isdigit() else "add"
     return [{"op": operation, "path": pointer, "value": value}]
-
-
-def dump(value: Json) -> str:
-    return json.dumps(value, separators=(",", ":"), sort_keys=True)
 
 
 def record(seed: Json) -> None:

@@ -1,7 +1,8 @@
 #!/bin/bash
-# Prints the answers of the kube-apiserver in PATH. It runs with etcd, in namespaces of its own.
+# Usage: record.sh [SCRIPT [ARGUMENT...]]
+# Prints the answers of the kube-apiserver in PATH to record.py, or to SCRIPT. It runs with etcd, in namespaces of its own.
 set -euo pipefail
-[ $$ = 1 ] || exec unshare --net --mount --pid --fork --kill-child "$0"
+[ $$ = 1 ] || exec unshare --net --mount --pid --fork --kill-child "$0" "$@"
 cd "$(dirname "$0")"
 ip link set lo up
 work=$(mktemp -d)
@@ -10,7 +11,9 @@ mount -t tmpfs tmpfs "$work"
 openssl genrsa -out "$work/key" 2048
 echo test,admin,1,system:masters >"$work/tokens"
 # Features that orc's version of the API has, and that are off by default in the packaged one.
-gates=$(printf '%s=true,' ContainerRestartRules ContainerStopSignals EnvFiles HPAConfigurableTolerance HostnameOverride ImageVolume MaxUnavailableStatefulSet)
+gates=$(printf '%s=true,' ContainerRestartRules ContainerStopSignals EnvFiles HPAConfigurableTolerance HostnameOverride ImageVolume)
+# This one adds a default, which would have an owner.
+[ $# != 0 ] || gates+=MaxUnavailableStatefulSet=true
 etcd --data-dir "$work/etcd" &>"$work/log" &
 kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir "$work" --token-auth-file "$work/tokens" \
     --service-account-key-file "$work/key" --service-account-signing-key-file "$work/key" --service-account-issuer https://test \
@@ -21,4 +24,4 @@ for _ in $(seq 120); do
     ! curl --silent --fail --insecure --noproxy '*' --output /dev/null --oauth2-bearer test https://127.0.0.1:6443/api/v1/namespaces/default/services/kubernetes || break
     sleep 1
 done
-/usr/bin/python3 record.py "$work/apiserver.crt"
+/usr/bin/python3 -B "${1:-record.py}" "$work/apiserver.crt" "${@:2}"

@@ -151,6 +151,12 @@ impl Version {
         schema::prune(&self.compiled().schema, object.as_map_mut())
     }
 
+    /// The paths of the fields that the schema rules out.
+    pub(crate) fn undeclared_fields(&self, object: &Object) -> Vec<String> {
+        let value = object.clone().into_value();
+        schema::undeclared_fields(&self.compiled().schema, &value, true, &Path::new(""))
+    }
+
     pub(crate) fn apply_defaults(&self, object: &mut Object) {
         schema::default_fields(&self.compiled().schema, object.as_map_mut());
     }

@@ -16,4 +16,5 @@ mod validate;
 pub(crate) use convert::convert;
 pub(crate) use definition::{Definition, Version, version_priority};
 pub(crate) use registry::Registry;
+pub(crate) use schema::visit as visit_schema;
 pub(crate) use structural::{check_schemas, unknown_formats};

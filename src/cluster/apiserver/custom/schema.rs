@@ -3,7 +3,7 @@
 use orc_kube::field::Path;
 use orc_kube::json::{fields, strings, text};
 use orc_kube::schema::{Field, Leaf, MergeStrategy, Shape, shapes};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 pub(super) const PRESERVE_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields";
 pub(super) const LIST_TYPE: &str = "x-kubernetes-list-type";
@@ -12,7 +12,7 @@ pub(super) const INT_OR_STRING: &str = "x-kubernetes-int-or-string";
 pub(super) const EMBEDDED: &str = "x-kubernetes-embedded-resource";
 
 /// Calls `visitor` on a schema and all its subschemas.
-pub(super) fn visit(schema: &mut Value, visitor: &mut dyn FnMut(&mut Map<String, Value>)) {
+pub(crate) fn visit(schema: &mut Value, visitor: &mut dyn FnMut(&mut Map<String, Value>)) {
     let Value::Object(node) = schema else {
         return;
     };
@@ -129,12 +129,13 @@ fn prune_fields(
     if schema[EMBEDDED] == true
         && let Some(Value::Object(metadata)) = object.get_mut("metadata")
     {
-        metadata.retain(|name, _| {
+        metadata.retain(|name, value| {
             let is_known = shapes().field(&shapes().metadata(), name).is_some();
             if !is_known {
                 unknown.push(path.child("metadata").child(name).to_string());
             }
-            is_known
+            // It has a Go type, which omits what is empty.
+            is_known && !value.is_null() && *value != json!({}) && *value != json!([])
         });
     }
     object.retain(|name, value| match field_schema(schema, name) {
@@ -191,6 +192,40 @@ fn prune_value(
         }
         _ => {}
     }
+}
+
+/// The unknown fields that an apply may not have. Those of an object without `properties`, and those anywhere below
+/// `x-kubernetes-preserve-unknown-fields`, are at most pruned.
+pub(super) fn undeclared_fields(
+    schema: &Value,
+    value: &Value,
+    is_root: bool,
+    path: &Path,
+) -> Vec<String> {
+    let mut found = Vec::new();
+    if schema[PRESERVE_UNKNOWN] == true {
+        return found;
+    }
+    let is_resource = is_root || schema[EMBEDDED] == true;
+    for (name, value) in value.as_object().into_iter().flatten() {
+        match field_schema(schema, name) {
+            _ if is_resource && matches!(name.as_str(), "apiVersion" | "kind" | "metadata") => {}
+            Some(field) => found.extend(undeclared_fields(field, value, false, &path.child(name))),
+            None if fields(schema, "properties").next().is_some() => {
+                found.push(path.child(name).to_string());
+            }
+            None => {}
+        }
+    }
+    for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+        found.extend(undeclared_fields(
+            &schema["items"],
+            item,
+            false,
+            &path.index(index),
+        ));
+    }
+    found
 }
 
 /// Replaces a `null` that the schema does not allow with its default.
@@ -262,15 +297,25 @@ fn shape(schema: &Value) -> Shape {
     match (text(schema, "type"), text(schema, LIST_TYPE)) {
         ("array", "set") => list(MergeStrategy::Set),
         ("array", "map") => list(MergeStrategy::Keys(
-            strings(schema, LIST_KEYS).map(str::to_owned).collect(),
+            strings(schema, LIST_KEYS)
+                .map(|key| {
+                    (
+                        key.to_owned(),
+                        schema["items"]["properties"][key].get("default").cloned(),
+                    )
+                })
+                .collect(),
         )),
         ("object", _) if schema["x-kubernetes-map-type"] == "atomic" => Shape::Leaf(Leaf::Any),
+        ("object", _) if schema[EMBEDDED] == true => root_shape(schema),
         ("object", _) if schema["additionalProperties"].is_object() => Shape::Map(
             Box::new(shape(&schema["additionalProperties"])),
             MergeStrategy::Keys(Vec::new()),
         ),
-        ("object", _) => Shape::Fields(fields(schema, "properties").map(named_field).collect()),
-        ("", _) => Shape::Untyped,
+        ("", _) if !schema["properties"].is_object() => Shape::Untyped,
+        ("object" | "", _) => {
+            Shape::Fields(fields(schema, "properties").map(named_field).collect())
+        }
         _ => Shape::Leaf(Leaf::Any),
     }
 }

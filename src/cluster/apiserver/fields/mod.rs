@@ -12,7 +12,7 @@ use orc_kube::field::Causes;
 use orc_kube::rules::{content, descend, rules_of, short_name, visit_content};
 use orc_kube::{Object, ObjectKind, Result, Status};
 
-pub(crate) use crate::fields::normalize::normalize;
+pub(crate) use crate::fields::normalize::{drop_empty_metadata, keep_form, normalize};
 
 /// The kinds that are compared with a real kube-apiserver.
 const KINDS: &str = "CSIDriver ClusterRole ClusterRoleBinding ConfigMap CronJob DaemonSet Deployment EndpointSlice \

@@ -19,7 +19,11 @@ pub(crate) fn normalize(kind: &ObjectKind, object: &mut Object, old: Option<&Obj
     if let Value::Object(normal) = normal {
         fields.extend(normal);
     }
-    if let Some(Value::Object(metadata)) = fields.get_mut("metadata") {
+}
+
+/// Every kind's metadata has a Go type, which omits empty maps and lists.
+pub(crate) fn drop_empty_metadata(object: &mut Object) {
+    if let Some(Value::Object(metadata)) = object.field_mut("metadata") {
         metadata.retain(|_, value| *value != json!({}) && *value != json!([]));
     }
 }
@@ -92,8 +96,8 @@ pub(super) fn container_total(spec: &Value, list: &str) -> resources::ResourceLi
     )
 }
 
-/// `normal` is `stored` after normalization.
-fn keep_form(new: &mut Value, stored: &Value, normal: &Value) {
+/// Gives what is the same in `new` and `normal` the form that it has in `stored`, of which `normal` is another form.
+pub(crate) fn keep_form(new: &mut Value, stored: &Value, normal: &Value) {
     match (new, stored, normal) {
         _ if stored == normal => {}
         (Value::Object(new), Value::Object(stored), Value::Object(normal)) => {

@@ -12,6 +12,7 @@ mod delete;
 mod evict;
 pub(crate) mod ip_families;
 mod keys;
+mod managed;
 mod plan;
 mod quota;
 mod read;

@@ -12,13 +12,15 @@ use crate::fields;
 use crate::local::admission::{self, Operation};
 use crate::local::context::Cluster;
 use crate::local::delete::{self, DeleteAction};
+use crate::local::managed::FieldManager;
 use crate::local::strategy::Strategy;
 use crate::local::write::{
-    check_kind, check_limits, check_preconditions, copy_annotations, ensure_name, ensure_namespace,
-    merge_update, spec_fields,
+    check_kind, check_limits, check_preconditions, copy_annotations, drop_repeated_owners,
+    ensure_name, ensure_namespace, merge_update, spec_fields,
 };
 use crate::local::{allocate, evict, keys, quota};
-use crate::patch::{self, managed};
+use crate::patch::entries::{self, MANAGED_FIELDS};
+use crate::patch::{self, go_form, last_applied};
 use crate::scale;
 use orc_kube::field::{Cause, Causes, Path};
 use orc_kube::kind::{ObjectKind, Subresource};
@@ -149,17 +151,15 @@ impl Planner<'_> {
         check_kind(kind, &object)?;
         ensure_namespace(kind, &scope.namespace, &mut object)?;
         let has_version = !object.resource_version().is_empty();
-        let warnings = self.strategy.decode(&mut object, self.options.validation)?;
-        self.initialize(&mut object);
-        let typed = (kind, &*self.strategy.shape());
-        managed::track(
-            typed,
-            &Object::default(),
-            &mut object,
-            &self.options.manager,
-            None,
-            self.now,
-        );
+        let mut warnings = self.strategy.decode(&mut object, self.options.validation)?;
+        warnings.extend(drop_repeated_owners(&mut object));
+        let submitted = object.clone();
+        self.default_new(&mut object);
+        let manager = self.field_manager(None);
+        let entries = manager
+            .update(&Object::default(), &submitted, &object)
+            .await?;
+        self.initialize(&mut object, entries);
         let plan = self.finish_create(kind, object, warnings).await?;
         // In Kubernetes, it is the storage that refuses this, so admission and validation come first.
         if has_version {
@@ -182,14 +182,32 @@ impl Planner<'_> {
             })
     }
 
-    fn initialize(&self, object: &mut Object) {
+    fn field_manager(&self, subresource: Option<Subresource>) -> FieldManager<'_> {
+        FieldManager {
+            cluster: self.cluster,
+            strategy: &self.strategy,
+            options: self.options,
+            subresource,
+            now: self.now,
+        }
+    }
+
+    /// The creator of an object owns its defaults, but not what the server generates.
+    fn default_new(&self, object: &mut Object) {
+        fields::drop_empty_metadata(object);
         if self.checks_fields() {
             fields::normalize(self.strategy.kind, object, None);
         }
+        self.strategy.apply_defaults(object);
+    }
+
+    fn initialize(&self, object: &mut Object, entries: Vec<entries::Entry>) {
         validation::prepare_new(self.strategy.kind, object, self.now);
+        // A custom object's status may have defaults.
         if let Some(version) = self.strategy.version() {
             version.apply_defaults(object);
         }
+        entries::write(object, entries);
     }
 
     /// The common tail of all creates: admission, allocation, validation and the store changes.
@@ -293,12 +311,13 @@ impl Planner<'_> {
             }
             None => return Err(Status::not_found(kind, &target.name)),
         };
-        let warnings = match target.subresource {
+        let mut warnings = match target.subresource {
             Some(Subresource::Scale) => Vec::new(),
             _ => self
                 .strategy
                 .decode(&mut submitted, self.options.validation)?,
         };
+        warnings.extend(drop_repeated_owners(&mut submitted));
         check_preconditions(kind, &submitted, &current.object)?;
         if kind.requires_resource_version && submitted.resource_version().is_empty() {
             let mut causes = Causes::default();
@@ -306,8 +325,8 @@ impl Planner<'_> {
             causes.invalid(&path, 0, "must be specified for an update");
             return Err(Status::invalid(kind, &target.name, causes));
         }
-        let new = self.merge_update(target, &current.object, &submitted)?;
-        self.plan_update(target, current, new, warnings).await
+        self.plan_update(target, current, &submitted, warnings)
+            .await
     }
 
     async fn patch(&self, target: &Target, patch: &Patch) -> Result<Plan> {
@@ -321,6 +340,9 @@ impl Planner<'_> {
             _ => current.object.clone(),
         };
         let mut submitted = patch::apply(kind, &base, patch)?;
+        if submitted.name().is_empty() {
+            return Err(Status::bad_request("a patch may not remove metadata.name"));
+        }
         let warnings = match target.subresource {
             Some(Subresource::Scale) => Vec::new(),
             _ => {
@@ -331,11 +353,11 @@ impl Planner<'_> {
         };
         ensure_name(target, &mut submitted)?;
         check_preconditions(kind, &submitted, &current.object)?;
-        let new = self.merge_update(target, &current.object, &submitted)?;
-        self.plan_update(target, current, new, warnings).await
+        self.plan_update(target, current, &submitted, warnings)
+            .await
     }
 
-    async fn apply(&self, target: &Target, config: &Value) -> Result<Plan> {
+    async fn apply(&self, target: &Target, body: &Value) -> Result<Plan> {
         let kind = target.kind;
         if self.options.manager.is_empty() {
             let mut causes = Causes::default();
@@ -346,94 +368,92 @@ impl Planner<'_> {
             )
             .with_causes(causes.into_list()));
         }
-        let mut config = Object::from_value(config.clone()).map_err(Status::from)?;
+        let mut config = Object::from_value(body.clone()).map_err(Status::from)?;
+        if config.get(MANAGED_FIELDS).is_array() {
+            return Err(Status::bad_request("metadata.managedFields must be nil"));
+        }
         if target.subresource == Some(Subresource::Scale) {
             return self.apply_scale(target, config).await;
         }
         check_kind(kind, &config)?;
         ensure_name(target, &mut config)?;
-        let warnings = self
-            .strategy
-            .decode_applied(&mut config, self.options.validation)?;
+        let warnings = if self.applies_as_written() {
+            self.strategy.check_applied(&config)?;
+            Vec::new()
+        } else {
+            self.strategy
+                .decode_applied(&mut config, self.options.validation)?
+        };
         let current = self.get_current(target).await?;
-        let live = current.as_ref().map(|current| &current.object);
-        if let Some(live) = live {
-            check_preconditions(kind, &config, live)?;
-        } else if target.subresource.is_some() {
-            return Err(Status::not_found(kind, &target.name));
-        }
-        let subresource = target.subresource.map(Subresource::name);
-        let applied = managed::apply(
-            (kind, &self.strategy.shape()),
-            live,
-            &config,
-            self.options,
-            subresource,
-            self.now,
-        )?;
-        match current {
+        let live = match &current {
             Some(current) => {
-                let mut new = self.merge_update(target, &current.object, &applied)?;
-                self.strategy.apply_defaults(&mut new);
-                self.prepare_for_update(target, &current.object, &mut new);
-                self.finish_update(target, current, new, warnings).await
+                check_preconditions(kind, &config, &current.object)?;
+                current.object.clone()
             }
-            None => {
-                let mut object = applied;
-                let managed = object.remove(&["metadata", "managedFields"]);
-                self.initialize(&mut object);
-                if let Some(managed) = managed {
-                    object.set(&["metadata", "managedFields"], managed);
-                }
-                self.finish_create(kind, object, warnings).await
+            None if target.subresource.is_some() => {
+                return Err(Status::not_found(kind, &target.name));
             }
+            None => Object::default(),
+        };
+        let manager = self.field_manager(target.subresource);
+        let (mut object, entries) = manager.apply(&live, &config).await?;
+        self.strategy.decode_merged(&mut object, config)?;
+        if self.options.manager == last_applied::KUBECTL {
+            last_applied::refresh(&mut object, body);
         }
+        let Some(current) = current else {
+            self.default_new(&mut object);
+            self.initialize(&mut object, entries);
+            return self.finish_create(kind, object, warnings).await;
+        };
+        let mut new = self.merge_update(target, &live, &object)?;
+        entries::write(&mut new, entries);
+        self.prepare_for_update(target, &live, &mut new);
+        self.finish_update(target, current, new, warnings).await
     }
 
-    /// The manager of an applied Scale owns the object's replica count.
+    /// Kubernetes merges an apply as it was written. orc's own applies stand in for a client-side apply or a create,
+    /// so they are decoded first like those: `null` is absent, quantities are canonical, and keys may repeat.
+    fn applies_as_written(&self) -> bool {
+        let own = [WriteOptions::APPLY_MANAGER, WriteOptions::RESTORE_MANAGER];
+        self.options.user.is_some() && !own.contains(&self.options.manager.as_str())
+    }
+
     async fn apply_scale(&self, target: &Target, mut config: Object) -> Result<Plan> {
         check_kind(&scale::SCALE, &config)?;
         ensure_name(target, &mut config)?;
         let current = self.get_existing(target).await?;
         let live = &current.object;
         check_preconditions(target.kind, &config, live)?;
-        let paths = self.strategy.scale_paths(live)?;
-        let mut new = managed::apply(
-            (target.kind, &self.strategy.shape()),
-            Some(live),
-            &scale::as_applied(&paths, live, &config),
-            self.options,
-            Some(Subresource::Scale.name()),
-            self.now,
-        )?;
-        if config.at(&["spec", "replicas"]).is_some() {
-            scale::apply(&paths, &mut new, &config)?;
-        }
+        let manager = self.field_manager(target.subresource);
+        let (scale, entries) = manager.apply_scale(live, &config).await?;
+        let mut new = self.merge_update(target, live, &scale)?;
+        entries::write(&mut new, entries);
+        self.prepare_for_update(target, live, &mut new);
         self.finish_update(target, current, new, Vec::new()).await
     }
 
-    /// Plans an update or patch of an existing object. `new` is the complete desired object.
+    /// Plans an update or patch of an existing object.
     async fn plan_update(
         &self,
         target: &Target,
         current: Current,
-        mut new: Object,
+        submitted: &Object,
         warnings: Vec<String>,
     ) -> Result<Plan> {
-        self.strategy.apply_defaults(&mut new);
-        self.prepare_for_update(target, &current.object, &mut new);
-        let subresource = target.subresource.map(Subresource::name);
-        managed::track(
-            (target.kind, &self.strategy.shape()),
-            &current.object,
-            &mut new,
-            &self.options.manager,
-            subresource,
-            self.now,
-        );
+        let (old, manager) = (&current.object, self.field_manager(target.subresource));
+        let mut new = self.merge_update(target, old, submitted)?;
+        meta::preserve_system_fields(&mut new, old);
+        let entries = match target.subresource {
+            Some(Subresource::Scale) => manager.update_scale(old, &new).await?,
+            _ => manager.update(old, submitted, &new).await?,
+        };
+        entries::write(&mut new, entries);
+        self.prepare_for_update(target, old, &mut new);
         self.finish_update(target, current, new, warnings).await
     }
 
+    /// The complete object that a write asks for, with its defaults.
     fn merge_update(&self, target: &Target, old: &Object, submitted: &Object) -> Result<Object> {
         let is_status = matches!(
             target.subresource,
@@ -445,11 +465,16 @@ impl Planner<'_> {
             .as_ref()
             .is_some_and(|user| user.node().is_none());
         let mut new = merge_update(&self.strategy, target, old, submitted.clone())?;
+        fields::drop_empty_metadata(&mut new);
         if !is_status && self.checks_fields() {
             fields::normalize(target.kind, &mut new, Some(old));
         }
         if is_status && is_user && !target.kind.custom {
             copy_annotations(&mut new, submitted);
+        }
+        self.strategy.apply_defaults(&mut new);
+        if is_user && !target.kind.custom {
+            go_form::keep_equivalent(target.kind, &mut new, old);
         }
         Ok(new)
     }
@@ -482,6 +507,7 @@ impl Planner<'_> {
         admission.old = Some(old);
         admission.subresource = target.subresource.map_or("", Subresource::name);
         admission.mutate(&mut new).await?;
+        warnings.extend(drop_repeated_owners(&mut new));
         orc_kube::credentials::keep_revocation(kind, old, &mut new);
         self.strategy.apply_defaults(&mut new);
         self.prepare_for_update(target, old, &mut new);
@@ -496,9 +522,7 @@ impl Planner<'_> {
         }
         admission.validate(&new).await?;
         warnings.extend(admission.take_warnings());
-        if self.checks_fields() {
-            managed::keep_times_if_unchanged(&mut new, old);
-        }
+        entries::keep_times_if_unchanged(&mut new, old);
         let mut plan = self.empty_plan(Some(old), new, warnings);
         plan.removed = delete::is_ready_for_removal(kind, &plan.object);
         if plan.removed {

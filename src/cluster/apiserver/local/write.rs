@@ -1,11 +1,13 @@
 //! The pure steps of a write: checking that an object matches its request, and limiting which parts the
 //! request may change.
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value};
 
 use crate::local::strategy::Strategy;
 use crate::scale;
-use orc_kube::json::items_mut;
+use orc_kube::json::{items_mut, text};
 use orc_kube::kind::{ObjectKind, Subresource};
 use orc_kube::{MAX_BYTES, MAX_DEPTH, Object, Reason, Result, Status, Target, depth};
 
@@ -48,9 +50,6 @@ pub(super) fn merge_update(
     };
     let mut new = old.clone();
     copy(&mut new, &submitted, part);
-    if let Some(managed) = submitted.at(&["metadata", "managedFields"]) {
-        new.set(&["metadata", "managedFields"], managed.clone());
-    }
     // A client that predates these fields does not send them back.
     if target.kind == &orc_kube::kinds::POD {
         for path in [["status", "qosClass"], ["status", "observedGeneration"]] {
@@ -66,9 +65,7 @@ pub(super) fn merge_update(
 /// to reject.
 fn resized(old: &Object, submitted: &Object) -> Object {
     let mut new = old.clone();
-    for path in [["spec", "resources"], ["metadata", "managedFields"]] {
-        copy(&mut new, submitted, &path);
-    }
+    copy(&mut new, submitted, &["spec", "resources"]);
     for list in ["containers", "initContainers"] {
         let [current, desired] = [old, submitted].map(|pod| pod.list(&["spec", list]));
         let name = |container: &Value| container["name"].clone();
@@ -112,6 +109,27 @@ pub(super) fn copy_annotations(new: &mut Object, submitted: &Object) {
     } else {
         new.set(&["metadata", "annotations"], all);
     }
+}
+
+/// Removes the owner references that are exact copies of an earlier one, and returns a warning about them.
+pub(super) fn drop_repeated_owners(object: &mut Object) -> Option<String> {
+    const PATH: &[&str] = &["metadata", "ownerReferences"];
+    let (kept, repeated): (Vec<&Value>, Vec<&Value>) = {
+        let mut seen = HashSet::new();
+        object
+            .list(PATH)
+            .iter()
+            .partition(|owner| seen.insert(*owner))
+    };
+    let uids = Vec::from_iter(repeated.iter().map(|owner| text(owner, "uid"))).join(", ");
+    if repeated.is_empty() {
+        return None;
+    }
+    let kept = Value::from_iter(kept.into_iter().cloned());
+    object.set(PATH, kept);
+    Some(format!(
+        ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, and may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {uids}"
+    ))
 }
 
 fn copy(to: &mut Object, from: &Object, path: &[&str]) {

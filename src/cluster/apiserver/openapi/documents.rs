@@ -16,9 +16,6 @@ use orc_kube::kinds::KINDS;
 
 /// The media type with which kubectl requests `/openapi/v2`.
 pub const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
-/// The protobuf response: a document with only a version and a title. kubectl requests it only when v3 lacks
-/// a kind, and then reports that the kind is unknown.
-pub const V2_PROTOBUF: &[u8] = b"\n\x032.0\x12\x15\n\nKubernetes\x12\x07v1.36.0";
 
 /// The documents for the built-in kinds and these CRDs.
 #[derive(Default)]
@@ -125,6 +122,13 @@ mod tests {
         let hash = documents.hash("apis/apps/v1");
         assert_eq!(url, format!("/openapi/v3/apis/apps/v1?hash={hash}"));
         assert!(documents.v3("apis/nope/v1").is_none());
+    }
+
+    /// Go's types drop an empty list, so a client that reads and writes the document would change it.
+    #[test]
+    fn operations_have_no_empty_list_of_parameters() {
+        let paths = document("apis/apps/v1")["paths"].to_string();
+        assert!(paths.contains(r#""parameters":[{"#) && !paths.contains("[]"));
     }
 
     #[test]

@@ -42,12 +42,23 @@ pub(super) fn build_all(
     let common = all[&definition_name(&CONFIG_MAP)]["properties"].clone();
     for served in custom {
         let mut schema = served.schema();
-        for field in ["apiVersion", "kind", "metadata"] {
-            schema["properties"][field] = common[field].clone();
-        }
+        let add_common = |properties: &mut Value| {
+            for field in ["apiVersion", "kind", "metadata"] {
+                properties[field] = common[field].clone();
+            }
+        };
+        add_common(&mut schema["properties"]);
+        custom::visit_schema(&mut schema, &mut |node| {
+            if node.get("x-kubernetes-embedded-resource") == Some(&Value::Bool(true)) {
+                add_common(node.entry("properties").or_insert(Value::Null));
+            }
+        });
         // OpenAPI v2 clients reject every field that is not in `properties`.
         if version == Version::V2 && schema["x-kubernetes-preserve-unknown-fields"] == true {
             schema = json!({ "type": "object" });
+        }
+        if version == Version::V2 {
+            custom::visit_schema(&mut schema, &mut lower_to_v2);
         }
         all.insert(definition_name(served.kind), schema);
     }
@@ -67,10 +78,46 @@ pub(super) fn build_all(
                 json!([{ "group": group, "version": version, "kind": kind }]);
         }
     }
-    for schema in all.values_mut() {
+    for (name, schema) in &mut all {
+        // `k8s_openapi` takes any JSON for an object, and has alternatives that version 2 cannot express.
+        if let Value::Object(schema) = schema {
+            schema.retain(|keyword, _| match keyword.as_str() {
+                "type" => !name.ends_with(".apiextensions.v1.JSON"),
+                "oneOf" => version == Version::V3,
+                _ => true,
+            });
+        }
         rewrite_refs(schema, version);
     }
     all
+}
+
+/// Drops what version 2 cannot express, so that kubectl refuses no object that the schema allows.
+fn lower_to_v2(node: &mut Map<String, Value>) {
+    let is_nullable = |schema: &Value| schema["nullable"] == true;
+    let mut required = node.remove("required").unwrap_or_default();
+    if let Some(names) = required.as_array_mut() {
+        names.retain(|name| {
+            let field = node
+                .get("properties")
+                .zip(name.as_str())
+                .and_then(|(fields, name)| fields.get(name));
+            !field
+                .or(node.get("additionalProperties"))
+                .is_some_and(is_nullable)
+        });
+        if !names.is_empty() {
+            node.insert("required".to_owned(), required);
+        }
+    }
+    let is_open = ["nullable", "x-kubernetes-preserve-unknown-fields"]
+        .iter()
+        .any(|keyword| node.get(*keyword) == Some(&Value::Bool(true)));
+    node.retain(|keyword, _| match keyword.as_str() {
+        "allOf" | "anyOf" | "not" | "nullable" | "oneOf" => false,
+        "items" | "properties" | "type" => !is_open,
+        _ => true,
+    });
 }
 
 /// Adds the `x-kubernetes-*` merge extensions for a field, or for the definition itself, to its schema.
@@ -107,7 +154,7 @@ fn add_merge_extensions(schema: &mut Value, rule: &MergeRule) {
 fn rewrite_refs(value: &mut Value, version: Version) {
     match value {
         Value::Object(map) => {
-            map.remove("$schema");
+            map.retain(|key, value| key != "$schema" || !value.is_string());
             if let Some(Value::String(reference)) = map.get_mut("$ref") {
                 let name = reference.rsplit('/').next().unwrap_or_default();
                 let reference = match version {

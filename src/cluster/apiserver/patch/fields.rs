@@ -19,6 +19,15 @@ pub(crate) struct FieldSet {
 }
 
 impl FieldSet {
+    /// The set with only the field at this path.
+    pub(crate) fn of_field(names: &[&str]) -> Self {
+        let mut set = Self::default();
+        set.insert(&Vec::from_iter(
+            names.iter().map(|name| format!("f:{name}")),
+        ));
+        set
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         !self.member && self.children.is_empty()
     }
@@ -87,16 +96,25 @@ impl FieldSet {
     /// The paths of all members, in readable form: `.spec.containers[name="web"].image`.
     pub(crate) fn paths(&self) -> Vec<String> {
         let mut paths = Vec::new();
-        self.collect(String::new(), &mut paths);
+        self.collect("", &mut paths);
         paths
     }
 
-    fn collect(&self, path: String, paths: &mut Vec<String>) {
-        for (element, set) in &self.children {
-            set.collect(format!("{path}{}", format_element(element)), paths);
-        }
-        if self.member {
-            paths.push(path);
+    /// In Kubernetes' order: the members of a level come before its descendants, and numbers ascend.
+    fn collect(&self, path: &str, paths: &mut Vec<String>) {
+        let mut children = Vec::from_iter(&self.children);
+        children.sort_by_key(|(element, _)| {
+            let digits = element.split_once(':').filter(|(prefix, _)| *prefix != "f");
+            let mut parts = digits
+                .into_iter()
+                .flat_map(|(_, json)| json.split([':', ',', '}']));
+            parts.find_map(|part| part.parse::<i64>().ok())
+        });
+        let child_path = |element: &str| format!("{path}{}", format_element(element));
+        let members = children.iter().filter(|(_, set)| set.member);
+        paths.extend(members.map(|(element, _)| child_path(element)));
+        for (element, set) in children {
+            set.collect(&child_path(element), paths);
         }
     }
 
@@ -149,7 +167,7 @@ fn is_path_element(element: &str) -> bool {
     }
 }
 
-fn format_element(element: &str) -> String {
+pub(super) fn format_element(element: &str) -> String {
     match element.split_once(':') {
         Some(("k", keys)) => {
             let keys: Map<String, Value> = serde_json::from_str(keys).unwrap_or_default();
@@ -190,10 +208,10 @@ mod tests {
         assert_eq!(
             set(fields).paths(),
             [
-                ".metadata.labels.app",
                 ".metadata.labels",
-                ".spec.containers[name=\"web\"].image",
-                ".spec.containers[name=\"web\"]"
+                ".metadata.labels.app",
+                ".spec.containers[name=\"web\"]",
+                ".spec.containers[name=\"web\"].image"
             ]
         );
         for bad in [

@@ -1,12 +1,14 @@
 //! The four Kubernetes patch types.
 //!
 //! JSON patch (`json`), JSON merge patch (`merge`) and strategic merge patch (`strategic`) are pure functions
-//! of the object and the patch. Server-side apply also tracks field ownership (`managed`, built on `fields`
-//! and `typed`).
+//! of the object and the patch. The other modules are the pure parts of server-side apply, which
+//! `local::managed` puts together.
 
-mod fields;
+pub(crate) mod entries;
+pub(crate) mod fields;
+pub(crate) mod go_form;
 mod json;
-pub(crate) mod managed;
+pub(crate) mod last_applied;
 mod merge;
 mod strategic;
 pub(crate) mod typed;

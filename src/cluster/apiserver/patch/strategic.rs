@@ -124,6 +124,8 @@ impl Merger {
             _ => Vec::new(),
         };
         let merged = match field.and_then(|field| Some((field, field.patch_key.as_deref()?))) {
+            // There is nothing to merge with, so items with the same key stay apart, such as a port for TCP and UDP.
+            _ if old.is_empty() => items.iter().filter_map(as_new_value).collect(),
             None if patch.contains_key(name) => items.to_vec(),
             None => old,
             Some((_, "")) => merge_primitive_list(&old, items, deleted, order),
@@ -297,6 +299,28 @@ fn retain(
     Ok(())
 }
 
+/// A part of a patch that the object has no counterpart for, without nulls and directives.
+fn as_new_value(patch: &Value) -> Option<Value> {
+    match patch {
+        Value::Object(map) if map.contains_key(DIRECTIVE) => None,
+        Value::Object(map) => {
+            let fields = map.iter().filter(|(name, value)| {
+                !value.is_null()
+                    && ![DELETE_FROM, ORDER, RETAIN]
+                        .iter()
+                        .any(|prefix| name.starts_with(prefix))
+            });
+            Some(
+                fields
+                    .filter_map(|(name, value)| Some((name.clone(), as_new_value(value)?)))
+                    .collect(),
+            )
+        }
+        Value::Array(items) => Some(items.iter().filter_map(as_new_value).collect()),
+        _ => Some(patch.clone()),
+    }
+}
+
 fn without_directives(patch: &Map<String, Value>) -> Map<String, Value> {
     patch
         .iter()
@@ -445,7 +469,9 @@ mod tests {
             json!([]),
         ] {
             assert_eq!(
-                apply(&POD, pod(json!([])), &patch).unwrap_err().code(),
+                apply(&POD, pod(json!([{ "name": "a" }])), &patch)
+                    .unwrap_err()
+                    .code(),
                 400,
                 "{patch}"
             );

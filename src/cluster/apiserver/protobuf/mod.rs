@@ -11,4 +11,4 @@ pub mod decode;
 pub(crate) mod encode;
 
 mod scalar;
-mod wire;
+pub(crate) mod wire;

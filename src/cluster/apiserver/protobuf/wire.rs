@@ -93,20 +93,20 @@ impl<'b> FieldReader<'b> {
 
 /// The encoded fields of one message.
 #[derive(Debug, Default)]
-pub(super) struct FieldWriter(pub(super) Vec<u8>);
+pub(crate) struct FieldWriter(pub(crate) Vec<u8>);
 
 impl FieldWriter {
-    pub(super) fn integer(&mut self, number: u32, value: i64) -> &mut Self {
+    pub(crate) fn integer(&mut self, number: u32, value: i64) -> &mut Self {
         int64::encode(number, &value, &mut self.0);
         self
     }
 
-    pub(super) fn double(&mut self, number: u32, value: f64) -> &mut Self {
+    pub(crate) fn double(&mut self, number: u32, value: f64) -> &mut Self {
         double::encode(number, &value, &mut self.0);
         self
     }
 
-    pub(super) fn bytes(&mut self, number: u32, value: impl AsRef<[u8]>) -> &mut Self {
+    pub(crate) fn bytes(&mut self, number: u32, value: impl AsRef<[u8]>) -> &mut Self {
         encode_key(number, WireType::LengthDelimited, &mut self.0);
         encode_varint(value.as_ref().len() as u64, &mut self.0);
         self.0.extend_from_slice(value.as_ref());

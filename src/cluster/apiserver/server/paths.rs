@@ -7,7 +7,8 @@ use orc_kube::custom::has_condition;
 use serde_json::json;
 
 use crate::auth::jwt::ISSUER;
-use crate::openapi::documents::{Documents, PROTOBUF, V2_PROTOBUF};
+use crate::openapi::documents::{Documents, PROTOBUF};
+use crate::openapi::protobuf;
 use crate::server::discovery::{self, Catalog};
 use crate::server::negotiate::{self, ResponseFormat};
 use crate::server::request::{Query, not_found};
@@ -54,7 +55,12 @@ pub(super) async fn handle(
             // The requested type contains an `@`, which is not valid in a media type, so the response uses a
             // dot.
             let media = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
-            return Ok(response::bytes(200, media, V2_PROTOBUF.into()));
+            let document = Documents(context.definitions().await?).v2();
+            return Ok(response::bytes(
+                200,
+                media,
+                protobuf::encode(&document).into(),
+            ));
         }
         ["openapi", "v2"] => {
             negotiate::select(accept)?;

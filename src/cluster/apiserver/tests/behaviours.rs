@@ -2,7 +2,7 @@
 //! source of kube-apiserver.
 //!
 //! A request is `> METHOD PATH BODY`, with a body in YAML's flow style that indented lines continue. `MERGE`,
-//! `STRATEGIC` and `APPLY` are patches, `TABLE` asks for a table, and `RAW` posts its body unparsed.
+//! `STRATEGIC`, `JSON` and `APPLY` are patches, `TABLE` asks for a table, and `RAW` posts its body unparsed.
 //! `DEFINE PLURAL SPEC` applies a CustomResourceDefinition in `example.com`, where `SPEC` may be only the
 //! fields of the version `v1`. `AS USER` impersonates a user until the next case, and `RECONCILE` runs the
 //! leader's periodic work. `$core`, `$apps`, `$example` and `$admission` abbreviate paths, and `$token` is the
@@ -29,9 +29,9 @@ const ABBREVIATIONS: [(&str, &str); 4] = [
     ("$admission", "/apis/admissionregistration.k8s.io/v1"),
 ];
 
-struct Response {
-    code: u16,
-    body: Value,
+pub(crate) struct Response {
+    pub(crate) code: u16,
+    pub(crate) body: Value,
     warnings: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ fn definition(plural: &str, mut spec: Value) -> Value {
     all
 }
 
-async fn send(server: &Server, line: &str, user: &str) -> Response {
+pub(crate) async fn send(server: &Server, line: &str, user: &str) -> Response {
     let (verb, rest) = line.split_once(' ').unwrap();
     let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
     let yaml = || from_yaml(body).unwrap_or_else(|error| panic!("{line}: {error}"));
@@ -71,6 +71,7 @@ async fn send(server: &Server, line: &str, user: &str) -> Response {
     };
     let (method, media_type) = match verb {
         "MERGE" => ("PATCH", "application/merge-patch+json"),
+        "JSON" => ("PATCH", "application/json-patch+json"),
         "STRATEGIC" => ("PATCH", "application/strategic-merge-patch+json"),
         "APPLY" | "DEFINE" => ("PATCH", "application/apply-patch+yaml"),
         "TABLE" => ("GET", ""),

@@ -29,6 +29,7 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 pub(crate) struct Server {
     pub(crate) service: Arc<Service>,
     pub(crate) objects: Arc<LocalObjects>,
+    pub(crate) clock: Arc<FakeClock>,
     audit: Arc<Mutex<Vec<String>>>,
     removed: Arc<Mutex<bool>>,
 }
@@ -67,7 +68,7 @@ pub(crate) async fn server() -> Server {
         node_streams: Arc::new(FakeNode),
         usage: Arc::new(FakeNode),
         aggregator: orc_apiserver::aggregation::Aggregator::new(objects.clone(), None),
-        clock,
+        clock: clock.clone(),
         audit: Box::new(move |line| lines.lock().push(line.to_string())),
         ready: Box::new(|| Err(Error::unavailable("no leader"))),
         metrics: Arc::new(|| orc_base::metrics::encode(orc_apiserver::metrics::METRICS)),
@@ -77,6 +78,7 @@ pub(crate) async fn server() -> Server {
     Server {
         service,
         objects,
+        clock,
         audit,
         removed,
     }

@@ -51,6 +51,68 @@ fn client_side_apply() {
     });
 }
 
+/// kubectl validates a List itself, with the protobuf form of OpenAPI v2.
+#[test]
+fn openapi_v2_has_the_schemas() {
+    const DEFINITION: &str = "{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: as.example.com},
+      spec: {group: example.com, scope: Cluster, names: {plural: as, kind: A}, versions: [{name: v1, served: true, storage: true,
+        schema: {openAPIV3Schema: {type: object, properties: {spec: {type: object, required: [size, optional], properties: {
+          size: {type: integer, description: The size., minimum: 1, maximum: 9}, text: {type: string, default: a, enum: [a, b], maxLength: 1},
+          optional: {type: array, nullable: true, items: {type: string}}, map: {type: object, additionalProperties: true},
+          port: {x-kubernetes-int-or-string: true, anyOf: [{type: integer}, {type: string}]},
+          free: {type: object, x-kubernetes-preserve-unknown-fields: true, properties: {a: {type: string}}},
+          inner: {type: object, x-kubernetes-embedded-resource: true, properties: {a: {type: string}}}}}}}}}]}}";
+    let list = |item: &str| format!("---\n{{apiVersion: v1, kind: List, items: [{item}]}}");
+    let custom = move |spec: &str| {
+        list(&format!(
+            "{{apiVersion: example.com/v1, kind: A, metadata: {{name: a}}, spec: {{{spec}}}}}"
+        ))
+    };
+    run_isolated(|cluster| async move {
+        cluster
+            .ok_with_stdin("create -f -", &list(DEFINITION))
+            .await;
+        let explained = cluster
+            .ok("explain as.spec.size --output plaintext-openapiv2")
+            .await;
+        assert!(
+            explained.contains("size <integer>") && explained.contains("The size."),
+            "{explained}"
+        );
+        let error = cluster.fails("create -f -", &custom("other: 1")).await;
+        assert!(
+            error.contains(r#"unknown field "other" in com.example.v1.A.spec"#),
+            "{error}"
+        );
+        assert!(
+            error.contains(r#"missing required field "size""#),
+            "{error}"
+        );
+        let valid = "size: 1, optional: null, map: {a: 1}, port: a, free: {b: c}, inner: {apiVersion: v1, kind: B, metadata: {name: b}}";
+        cluster.ok_with_stdin("create -f -", &custom(valid)).await;
+        let service = "{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {ports: [{port: 80, targetPort: 81}]}}";
+        cluster.ok_with_stdin("create -f -", &list(service)).await;
+    });
+}
+
+/// Each direction keeps what the other one has applied, and drops what the file no longer has.
+#[test]
+fn changes_between_client_side_and_server_side_apply() {
+    run_isolated(|cluster| async move {
+        let env = "get deploy web -o jsonpath={.spec.template.spec.containers[0].env[*].value}";
+        cluster.ok_with_stdin("apply -f -", DEPLOYMENT).await;
+        let changed = DEPLOYMENT
+            .replace("value: a", "value: z")
+            .replace("name: B", "name: C");
+        cluster
+            .ok_with_stdin("apply --server-side -f -", &changed)
+            .await;
+        assert_eq!(cluster.ok(env).await, "z b");
+        cluster.ok_with_stdin("apply -f -", DEPLOYMENT).await;
+        assert_eq!(cluster.ok(env).await, "a b");
+    });
+}
+
 #[test]
 fn server_side_apply() {
     run_isolated(|cluster| async move {

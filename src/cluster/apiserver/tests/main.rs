@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests may panic")]
 
+mod apply;
 mod auth;
 mod behaviours;
 mod cluster;

@@ -5,7 +5,7 @@ mod rule;
 mod walk;
 
 pub use rule::{RULES, Rule, rules_of, short_name};
-pub use walk::{content, descend, drop_zero_values, is_content, visit_content};
+pub use walk::{content, descend, drop_zero_values, is_content, is_omitted, visit_content};
 
 use crate::field::Causes;
 use crate::{Object, ObjectKind};

@@ -94,7 +94,8 @@ pub fn drop_zero_values(name: &str, value: &mut Value) {
     }
 }
 
-fn is_omitted(field: &Field, value: &Value) -> bool {
+/// Whether this is the zero value of a field, which means the same as its absence.
+pub fn is_omitted(field: &Field, value: &Value) -> bool {
     match (field.cardinality, field.value) {
         _ if value.is_null() => true,
         (Cardinality::List, _) => value.as_array().is_some_and(Vec::is_empty),

@@ -25,8 +25,8 @@ pub struct MergeRule {
 }
 
 /// The default value of a list item's key field.
-pub fn key_default(field: &str) -> Option<&'static str> {
-    (field == "protocol").then_some("TCP")
+pub(crate) fn key_default(field: &str) -> Option<serde_json::Value> {
+    (field == "protocol").then(|| "TCP".into())
 }
 
 /// All rules, including those of kinds that are not served.

@@ -16,7 +16,6 @@ use crate::kind::ObjectKind;
 use crate::kinds::KINDS;
 
 pub use check::{UNKNOWN_FIELD, check, check_with_shape};
-pub use lists::key_default;
 pub use lists::{MergeRule, merge_rules};
 pub use shape::{Definition, DefinitionId, Field, Leaf, MergeStrategy, Shape, Shapes};
 
@@ -76,7 +75,7 @@ mod tests {
         let Shape::List(item, MergeStrategy::Keys(keys)) = &containers.shape else {
             panic!("{containers:?}")
         };
-        assert_eq!(keys, &["name"]);
+        assert_eq!(keys, &[("name".to_owned(), None)]);
         assert_eq!(containers.patch_key.as_deref(), Some("name"));
         let ports = shapes.field(item, "ports").unwrap();
         assert_eq!(ports.patch_key.as_deref(), Some("containerPort"));

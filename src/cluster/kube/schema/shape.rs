@@ -53,8 +53,8 @@ pub enum MergeStrategy {
     Atomic,
     /// A list of unique values.
     Set,
-    /// A list whose items are identified by these fields, or a map that is merged by key.
-    Keys(Vec<String>),
+    /// A list whose items are identified by these fields, each with its default, or a map that is merged by key.
+    Keys(Vec<(String, Option<Value>)>),
 }
 
 /// A field of a definition.
@@ -249,7 +249,11 @@ fn shape(schema: &Value, index: &HashMap<&str, DefinitionId>, apply: Option<&str
             let strategy = match apply {
                 None | Some("" | "atomic") => MergeStrategy::Atomic,
                 Some("set") => MergeStrategy::Set,
-                Some(keys) => MergeStrategy::Keys(keys.split(',').map(str::to_owned).collect()),
+                Some(keys) => MergeStrategy::Keys(
+                    keys.split(',')
+                        .map(|key| (key.to_owned(), lists::key_default(key)))
+                        .collect(),
+                ),
             };
             Shape::List(Box::new(item), strategy)
         }

@@ -89,6 +89,7 @@ impl Request<'_> {
         }
         if self.creates(&POD) {
             object.set(&["status", "qosClass"], qos_class(object));
+            isolation::fail_if_forbidden(self, object);
         }
         if self.kind == &RESOURCE_QUOTA && self.subresource.is_empty() {
             quota::initialize(self.cluster, object, self.old.is_none()).await?;

@@ -160,7 +160,7 @@ async fn update_takes_ownership_only_of_changed_fields() {
         .unwrap_err();
     assert_eq!(
         status.message(),
-        "Apply failed with 1 conflict: conflict with \"edit\" using apps/v1 at 2001-09-09T01:46:45Z: .spec.template.spec.containers[name=\"c\"].image"
+        "Apply failed with 1 conflict: conflict with \"edit\" using apps/v1: .spec.template.spec.containers[name=\"c\"].image"
     );
     assert_eq!(status.causes()[0].reason, "FieldManagerConflict");
     let force = WriteOptions {
