@@ -387,8 +387,8 @@ mod tests {
             "`orc volume update` is not supported: Swarm's cluster volumes are not supported: use `x-orc-storage`, or `orc volume move`",
         );
         check(
-            "build --isolation=hyperv .",
-            "`--isolation` is not supported: it only applies to Windows",
+            "build --cgroup-parent=x .",
+            "`--cgroup-parent` is not supported: RUN steps run under the daemon's cgroup: limit them with flags such as `--memory` and `--cpu-quota`",
         );
     }
 
