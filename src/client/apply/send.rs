@@ -68,7 +68,7 @@ pub async fn apply(
     })
 }
 
-/// A dry run does not bump the resource version, so the contents are compared as well.
+/// Compares contents: a dry run does not bump the resource version, and a change of ownership alone does.
 fn is_unchanged(before: &Object, after: &Object) -> bool {
     let normalized = |object: &Object| {
         let mut object = object.clone();
@@ -76,7 +76,7 @@ fn is_unchanged(before: &Object, after: &Object) -> bool {
         object.remove(&["metadata", "resourceVersion"]);
         object
     };
-    before.resource_version() == after.resource_version() && normalized(before) == normalized(after)
+    normalized(before) == normalized(after)
 }
 
 /// Fetches the live object, or `None` if it does not exist.
