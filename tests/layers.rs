@@ -640,10 +640,12 @@ fn debug_assertions_are_on_wherever_they_can_fail() {
 /// Returns a layer's files by module path: `""` is `lib.rs` and `"a::b"` is `a/b.rs`.
 fn modules(layer: &str) -> BTreeMap<String, PathBuf> {
     let root = layer_dir(layer);
+    let manifest = std::fs::read_to_string(root.join("Cargo.toml")).expect("read the manifest");
+    // It is a crate of its own.
+    let build_script = (!manifest.contains("\nbuild = false")).then(|| root.join("build.rs"));
     rust_files(&root)
         .into_iter()
-        // Cargo's build script is a crate of its own.
-        .filter(|file| *file != root.join("build.rs"))
+        .filter(|file| Some(file) != build_script.as_ref())
         .map(|file| {
             let path = file
                 .strip_prefix(&root)
