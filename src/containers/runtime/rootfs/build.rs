@@ -21,6 +21,7 @@ use crate::isolation::user_namespace::UserNs;
 use crate::proc_limits;
 use crate::process::handshake::{Channel, ChildMessage, ParentMessage};
 use crate::process::hooks::HookRunner;
+use crate::process::stdio::is_device;
 use crate::process::terminal::{DEVPTS_MAGIC, Terminal};
 use crate::rootfs::mount::{
     NODEV, NOEXEC, NOSUID, RDONLY, attach, clone_mount, create_filesystem, create_mount,
@@ -469,12 +470,16 @@ impl Builder {
             .and_then(|pts| Terminal::open(pts.as_fd(), size).ok())
             .map_or_else(|| Terminal::open(own.as_fd(), size), Ok)?;
         let (dev, flags) = (self.dev_root()?, OFlags::PATH | OFlags::NOFOLLOW);
-        // Unless the user has put a device or a mount there.
         if dev.open_at("console", flags, Mode::empty()).is_err() {
             rustix::fs::mknodat(dev, "console", FileType::RegularFile, Mode::RUSR, 0)?;
-            let console = dev.open_at("console", flags, Mode::empty())?;
-            attach(&clone_mount(terminal.peer.as_fd(), false)?, &console)?;
         }
+        // The console of a mounted `/dev` is covered too, but nothing is created or followed there.
+        let visible = self.root()?.open_at("/dev/console", flags, Mode::empty());
+        let console = match visible {
+            Ok(node) if is_device(&node)? => node,
+            _ => dev.open_at("console", flags, Mode::empty())?,
+        };
+        attach(&clone_mount(terminal.peer.as_fd(), false)?, &console)?;
         channel.send_terminal(&terminal.master)?;
         self.terminal = Some(terminal.peer);
         Ok(())
