@@ -253,7 +253,7 @@ SETUPS ?= docker,engine,orc
 FILES ?= $(wildcard $(addprefix tests/compat/,scenarios/*.txt scenarios/slow/*.txt clients/*.txt automation/*.txt))
 
 # The generators to run, unless FILES selects scenarios, and their first seed and number of cases.
-GENERATORS ?= $(if $(filter file,$(origin FILES)),observe builds apply)
+GENERATORS ?= $(if $(and $(FILES),$(filter-out file,$(origin FILES))),,observe builds apply)
 FIRST_CASE ?= 1000
 CASES ?= 200
 COMPAT = $(or $(CARGO_TARGET_DIR),target)/debug/compat

@@ -5,6 +5,7 @@ prepare_host() {
     mkdir -p /tmp/observe/{probe,step} /dev/made
     printf 'FROM probe\nRUN /probe/probe.sh\n' >/tmp/observe/step/Dockerfile
     mknod -m 666 /dev/made/spare c 60 0
+    mknod -m 600 /dev/console c 1 3
     for last in 7 8 9; do ip address add 10.99.0.$last/24 dev eth0; done
     printf 'nameserver 10.99.0.2\nsearch lan\noptions attempts:1\n' >/etc/resolv.conf
     read -r _ < <(setsid python3 /run/compat/upstream.py 3>&- 2>/dev/null </dev/null)

@@ -136,7 +136,7 @@ network() {
         echo "default routes $(ip route | grep -c ^default)"
     fi
     sed '/^#/d; /^$/d; s/^/hosts /' /etc/hosts | sort -u
-    echo "hostname file $(cat /etc/hostname)"
+    echo "hostname file $(cat /etc/hostname 2>/dev/null)"
     # The server differs on the default bridge: see the row `DNS`.
     grep -E '^(search|options)' /etc/resolv.conf | awk '{ for (i = 2; i <= NF; i++) print "resolver", $1, $i }' | sort
     [ "$(ip route)" ] || return 0
