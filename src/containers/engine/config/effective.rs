@@ -264,8 +264,7 @@ fn volumes(spec: &ContainerSpec, image: &ImageConfig) -> Result<BTreeSet<String>
 }
 
 /// Validates and normalizes a mount target: absolute, with no empty, `.` or `..` component and no trailing slash.
-/// `..` is rejected, because it is never intended and would let two mounts with different spellings shadow
-/// each other.
+/// Two spellings of one target then compare as equal, so neither mount shadows the other.
 pub(crate) fn mount_target(target: &str) -> Result<String> {
     let cleaned = orc_linux::root::clean(target).display().to_string();
     let problem = match target {

@@ -186,7 +186,6 @@ impl Rtnetlink {
         Ok(response.as_deref().and_then(parse_link))
     }
 
-    /// Fails with `NotFound` if there is no such link.
     pub(crate) fn link_with_address(&mut self, address: IpAddr) -> Result<Option<Link>> {
         let owner = self
             .addresses()?
@@ -196,6 +195,7 @@ impl Rtnetlink {
         Ok(owner.and_then(|(index, ..)| links.find(|link| link.index == index)))
     }
 
+    /// Fails with `NotFound` if there is no such link.
     pub(crate) fn require_link(&mut self, name: &str) -> Result<Link> {
         self.link(name)?
             .ok_or_else(|| Error::not_found(format!("interface {name} not found")))
