@@ -46,6 +46,16 @@ fn known_escapes_fail_rootless() {
 }
 
 #[test]
+fn worktrees_rootless() {
+    let texts = [
+        "$ TARGET=host",
+        include_str!("project/prelude.txt"),
+        include_str!("project/worktrees.txt"),
+    ];
+    replay("worktrees-rootless", USER_SHELL, &texts);
+}
+
+#[test]
 fn user_namespaces() {
     replay("userns", ROOT_SHELL, &[include_str!("isolation/users.txt")]);
 }

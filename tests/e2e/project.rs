@@ -240,6 +240,7 @@ transcripts! {
     requests: host, cluster;
     hidden_data: host;
     checkouts: cluster;
+    worktrees: host;
     inventory: cluster;
     members: host;
     managers: cluster;

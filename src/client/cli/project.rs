@@ -13,6 +13,7 @@ use orc_compose::load::remote::RemoteFetcher;
 use orc_compose::load::{self, LoadOptions, Loaded};
 use orc_compose::model::Project;
 use orc_compose::record::Location;
+use orc_compose::worktree::Lookup;
 use orc_deploy::connection::Connection as _;
 use orc_deploy::context::ProjectContext;
 use orc_deploy::options::{RunOptions, environment};
@@ -20,6 +21,8 @@ use orc_deploy::protection::environment::check_selected;
 use orc_deploy::remote::consent;
 use orc_deploy::remote::fetcher::Fetcher;
 use orc_deploy::select;
+use orc_deploy::worktree::ignored_files::Copied;
+use orc_deploy::worktree::settings::establish;
 use orc_terminal::color::Ansi;
 use orc_terminal::progress::{EventOptions, Mode};
 use orc_terminal::{out, status};
@@ -107,6 +110,9 @@ pub(crate) struct ProjectFlags {
     /// The global `--env-name`, unless it is set before `prepare`.
     #[arg(skip)]
     pub(crate) env_name: Option<String>,
+    /// `--worktree` of the commands that have it.
+    #[arg(skip)]
+    pub(crate) creates_copy: bool,
     /// Whether the files are stack files. Set by the `stack` commands.
     #[arg(skip)]
     pub(crate) stack_syntax: bool,
@@ -197,8 +203,22 @@ impl ProjectFlags {
             compatibility: self.compatibility,
             defer_checks: true,
             stack_syntax: self.stack_syntax,
+            worktree: (!self.stack_syntax).then(|| Lookup {
+                daemon: self.remote_daemon().unwrap_or_default(),
+                creates: self.creates_copy,
+            }),
             ..LoadOptions::default()
         })
+    }
+
+    /// The daemon's address, unless it is on this machine.
+    fn remote_daemon(&self) -> Option<String> {
+        if let Some(file) = self.daemon.kubeconfig() {
+            return Some(file.display().to_string());
+        }
+        let endpoint = self.daemon.context_endpoint(&self.daemon.context_name());
+        let host = endpoint.ok()?.host;
+        (!host.starts_with("unix://") && !host.starts_with("npipe://")).then_some(host)
     }
 
     /// Applies the defaults from `.env`, rejects conflicting flags, and sets up the output mode and the
@@ -430,7 +450,9 @@ impl ProjectFlags {
             return self.load(services);
         }
         let mut options = self.load_options(services)?;
-        let project = self.accept(match load::load(&options) {
+        let ignored_files = self.creates_copy.then(|| Copied::from_main(&options));
+        let ignored_files = ignored_files.transpose()?.unwrap_or_default();
+        let mut project = self.accept(match load::load(&options) {
             Ok(loaded) => loaded,
             Err(error) => {
                 let request = key_request(&options, error)?;
@@ -440,6 +462,11 @@ impl ProjectFlags {
             }
         });
         consent::confirm(&session.endpoint, &project, yes).await?;
+        if establish(session, &project, yes).await? {
+            project = load::load(&options)?.project;
+            project.as_docker = self.as_docker();
+        }
+        ignored_files.keep();
         Ok(project)
     }
 
@@ -483,6 +510,10 @@ impl ProjectFlags {
 
     /// Tells the daemon that `up` has failed on its files, so that `up || rollback` does not undo a good release.
     pub(crate) async fn record_rejection(&self, session: &Session) -> Result<()> {
+        // The copy may not have its name yet.
+        if self.creates_copy {
+            return Ok(());
+        }
         let mut options = self.base_load_options(&[])?;
         // A rollback after it cannot have these flags either.
         if load::outline(&options).is_err() {

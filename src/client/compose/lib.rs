@@ -6,6 +6,7 @@
 //! order. [`record`] is what the daemon stores about a project.
 
 pub mod converge;
+pub mod copy;
 pub mod events;
 pub mod grants;
 pub mod graph;
@@ -28,6 +29,7 @@ pub mod state;
 #[cfg(test)]
 mod tests;
 pub mod watch;
+pub mod worktree;
 pub mod yaml;
 
 pub use crate::lower::mounts::creates_source;

@@ -54,6 +54,8 @@ use crate::load::select::{Selection, select};
 use crate::lower;
 use crate::model::{Finding, Project, RemoteInfo, Severity, Subject, default_platform};
 use crate::state::config_hash;
+use crate::worktree::Lookup;
+use crate::worktree::rewrite::rewrite;
 use crate::yaml::node::{FieldPath, Map, Node, Span};
 
 /// Command-line options and process state that determine how a project is loaded.
@@ -116,6 +118,8 @@ pub struct LoadOptions {
     pub remotes: Option<Arc<dyn RemoteFetcher>>,
     /// `--compatibility`: use `_` as the separator in container and image names, like docker-compose v1.
     pub compatibility: bool,
+    /// Finds the copy that a linked Git worktree runs. If `None`, the project is loaded as it is written.
+    pub worktree: Option<Lookup>,
 }
 
 /// A loaded project and the warnings about its files.
@@ -176,7 +180,13 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
             reader,
         )?;
     }
-    let name = discover::project_name(options.project_name.as_deref(), &location, &documents)?;
+    let (name, mut worktree) = discover::project_name(
+        options.project_name.as_deref(),
+        &location,
+        &documents,
+        options.worktree.as_ref(),
+        reader.files,
+    )?;
     if reader.decryption.failure.is_some() {
         return Ok(without_services(name, location, reader));
     }
@@ -228,6 +238,13 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
         true => Vec::new(),
         false => resolve_env_files(&mut tree, &selection, reader, &variables)?,
     };
+    if let Some(copy) = worktree.as_mut().filter(|_| !options.no_interpolate) {
+        let separator = if options.compatibility { '_' } else { '-' };
+        rewrite(&mut tree, copy, &name, separator)?;
+        if !options.no_normalize {
+            normalize(&mut tree, &name, &variables);
+        }
+    }
     let written = tree;
     let platform = default_platform(&variables).filter(|_| !options.stack_syntax);
     let mut tree = effective(&written, platform);
@@ -293,6 +310,7 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
     project.working_dir = location.directory;
     project.files = location.files;
     project.selected = location.environment;
+    project.worktree = worktree;
     project.has_environments = has_environments;
     project.sibling_names = sibling_names;
     project.findings = findings;
@@ -439,7 +457,8 @@ pub fn project_name_from(options: &LoadOptions, files: &dyn Files) -> Result<Str
         documents = parse_files(&mut reader, &location.files)?;
     }
     discover::check_name_is_known(explicit, &location, &documents, &reader)?;
-    discover::project_name(explicit, &location, &documents)
+    let worktree = options.worktree.as_ref();
+    Ok(discover::project_name(explicit, &location, &documents, worktree, files)?.0)
 }
 
 /// A project without services, for files that do not load, and whether its name is certain. A typo can hide a `name`,
@@ -468,8 +487,9 @@ pub fn outline(options: &LoadOptions) -> Result<(Project, bool)> {
                 .last()
                 .and_then(|last| last.get("name")?.text())
                 .is_some_and(|name| !name.contains('$'));
+    let worktree = options.worktree.as_ref();
     let project = Project {
-        name: discover::project_name(explicit, &location, &documents)?,
+        name: discover::project_name(explicit, &location, &documents, worktree, &LocalFiles)?.0,
         working_dir: location.directory,
         files: location.files,
         environment: location.variables,

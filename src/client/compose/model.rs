@@ -27,6 +27,7 @@ use crate::model::paths::Paths;
 use crate::model::provider::{Model, ProviderOutputs};
 use crate::model::resources::{FileSource, Network, Volume};
 use crate::model::service::{Condition, Service};
+use crate::worktree::WorktreeCopy;
 use crate::yaml::node::Node;
 
 /// A loaded Compose project.
@@ -68,6 +69,8 @@ pub struct Project {
     pub as_docker: bool,
     /// The environment of `--env-name`.
     pub selected: Option<Environment>,
+    /// Set if this is the copy that a linked Git worktree runs. Only the client knows that.
+    pub worktree: Option<WorktreeCopy>,
     /// Why its variables were not decrypted. It then has neither files nor services.
     pub undecrypted: Option<Error>,
     /// Remote files were not decrypted, because `LoadOptions::sops_consent` does not cover them.
@@ -145,6 +148,16 @@ impl Project {
             relative_binds: Vec::new().into(),
         };
         resolver.resolve(&path.to_string_lossy()).into()
+    }
+
+    /// Fails for the copy of a worktree, whose images have other names. `command` would publish those of the original.
+    pub fn check_publishable(&self, command: &str) -> Result<()> {
+        Error::all(self.worktree.as_ref().map(|copy| {
+            Error::unsupported(format!(
+                "`{command}` is not available in a worktree that runs a copy of project {}: run it in the main checkout",
+                copy.original
+            ))
+        }))
     }
 
     /// Whether any service has a provider or a model.

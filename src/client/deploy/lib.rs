@@ -29,3 +29,4 @@ pub mod source;
 pub mod stack;
 pub mod submit;
 pub mod watch;
+pub mod worktree;

@@ -63,6 +63,9 @@ pub enum Origin {
         /// Includes all writable absolute paths that are not excluded.
         #[serde(default)]
         host_paths: bool,
+        /// The [titles](Item::title) of a project's items that are not wanted. A path below one of them becomes an item.
+        #[serde(default)]
+        left_out: Vec<String>,
     },
 }
 

@@ -53,7 +53,7 @@ impl Creation<'_> {
             reporter,
             ..
         } = *self;
-        let mut data = LiveData::find(daemon, &policy.scope, false, reporter).await?;
+        let mut data = LiveData::find(daemon, &policy.scope, false, &[], reporter).await?;
         if let Some(warning) =
             secrets::remove_other_password(&mut data.manifest.scope, &policy.repository)
         {

@@ -49,6 +49,7 @@ impl LiveData {
         daemon: &Arc<Daemon>,
         scope: &Scope,
         host_paths: bool,
+        left_out: &[String],
         reporter: &Reporter,
     ) -> Result<Self> {
         let mut manifest = Manifest {
@@ -67,11 +68,12 @@ impl LiveData {
                 let (mut project, mut missing) = release::definition(daemon, supplied).await?;
                 manifest.objects = guards::list(daemon, &project).await?;
                 missing.extend(restrict_hooks(&mut project, supplied, &manifest.objects));
+                let unwanted = coverage::leave_out(&mut project, left_out);
                 (manifest.scope, manifest.missing) =
                     (Scope::Project(project.clone().into()), missing);
                 let mut state = ProjectState::read(daemon, &project).await?;
                 state.describe(&mut manifest).await?;
-                coverage::complete(&state, &mut manifest, host_paths, reporter).await?;
+                coverage::complete(&state, &mut manifest, host_paths, unwanted, reporter).await?;
                 gaps::drop_unreachable(&state, &mut manifest).await?;
                 containers = state.containers;
             }

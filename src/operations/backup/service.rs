@@ -307,6 +307,7 @@ impl Service {
                 mut scope,
                 freeze_timeout,
                 host_paths,
+                left_out,
             } => {
                 self.policies.complete_scope(&mut scope).await?;
                 self.deployments
@@ -314,9 +315,10 @@ impl Service {
                     .await?
                     .check(Access::Copy)?;
                 self.finish_pending_hooks().await;
-                let mut data = LiveData::find(&self.daemon, &scope, host_paths, &reporter)
-                    .await
-                    .context(|| scope.subject())?;
+                let mut data =
+                    LiveData::find(&self.daemon, &scope, host_paths, &left_out, &reporter)
+                        .await
+                        .context(|| scope.subject())?;
                 data.capture(&self.daemon, None, freeze_timeout, &reporter)
                     .await?;
                 Ok(Session::Live(data))

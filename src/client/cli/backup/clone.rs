@@ -57,6 +57,7 @@ impl CloneFlags {
             scope,
             freeze_timeout: self.freeze_timeout.map_or(FREEZE_TIMEOUT, |time| time.0),
             host_paths: true,
+            left_out: Vec::new(),
         };
         let is_elsewhere = self.to_context.is_some() || source.address()? != target.address()?;
         let receiver = is_elsewhere.then_some(target.backups().await?);
@@ -246,19 +247,8 @@ impl CloneProject {
         let mut snapshot = self.flags.snapshot(session, &target, scope).await?;
         environment::rewrite(&mut snapshot, &own)?;
         let restore = Restore {
-            directory: own.working_dir.clone(),
-            files: own.files.clone(),
-            location: flags.location(),
             force: self.force,
-            clone_id: None,
-            withheld: None,
-            journal: None,
-            keeps_replaced: true,
-            start: true,
-            verifies_within: None,
-            options: flags.run_options(),
-            origin: None,
-            own: Some(own.clone().into()),
+            ..Restore::into_environment(&own, flags.location(), flags.run_options())
         };
         restore.run(&target, &snapshot).await?;
         out::line(&own.name);

@@ -93,6 +93,7 @@ impl Bridge {
 impl Convert {
     async fn run(&self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load(&[])?;
+        project.check_publishable("bridge convert")?;
         let contents = orc_deploy::submit::gather::with_files(&project, read_sources)?;
         if flags.dry_run && !self.transformation.is_empty() {
             for image in &self.transformation {

@@ -89,6 +89,9 @@ impl Build {
                     .await?
             }
         };
+        if self.push {
+            project.check_publishable("build --push")?;
+        }
         if self.print {
             let (services, overrides) = (&self.services, self.overrides()?);
             let file = bake::bake(&project, services, self.with_dependencies, &overrides)?;

@@ -64,6 +64,9 @@ impl Down {
         }
         let mut context = flags.open_for_change(session, &project).await?;
         context.yes = self.yes;
+        if self.volumes {
+            orc_deploy::worktree::owner::confirm_removal(&context).await?;
+        }
         let options = DownOptions {
             services: self.services,
             volumes: self.volumes,

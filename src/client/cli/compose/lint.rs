@@ -39,6 +39,7 @@ impl Lint {
         let findings = flags.with_keys(
             LoadOptions {
                 defer_checks: false,
+                worktree: None,
                 ..flags.load_options(&[])?
             },
             lint::lint,

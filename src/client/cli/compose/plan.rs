@@ -68,7 +68,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
+    pub(crate) async fn run(self, session: &Session, mut flags: ProjectFlags) -> Outcome {
+        flags.creates_copy = self.converge.worktree;
         let project = flags.load(&self.services)?;
         let options = Up {
             no_deps: self.no_deps,
@@ -81,6 +82,7 @@ impl Plan {
         };
         let mut context = flags.open_target(session, &project).await?;
         context.options.dry_run = true;
+        orc_deploy::worktree::owner::confirm_takeover(&context).await?;
         let copies_images = context.copy_group_images(&options).await?;
         context.yes = self.converge.yes;
         let Reply::Planned {

@@ -77,6 +77,7 @@ impl Publish {
         // Validate the project and collect its sensitive content before pushing anything.
         let unpinned = publication(&options, self.with_env, &BTreeMap::new())?;
         let project = all_profiles.load(&[])?;
+        project.check_publishable("publish")?;
         let images: Vec<String> = images_to_push(&project, &project.select(&[])?)
             .into_keys()
             .collect();

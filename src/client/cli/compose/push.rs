@@ -33,6 +33,7 @@ impl Push {
             flags.progress = Mode::Quiet;
         }
         let project = flags.load(&self.services)?;
+        project.check_publishable("push")?;
         let mut selected = project.select(&self.services)?;
         if self.include_deps {
             selected = project.with_dependencies(&selected);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Kind, Result};
 use orc_commands::build::delegate;
-use orc_commands::exit::{OK, Outcome};
+use orc_commands::exit::{Failure, OK, Outcome};
 use orc_compose::job::request::{Change, Command, Query, Replay};
 use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Up as UpOptions};
@@ -21,6 +21,8 @@ use orc_deploy::protection::takeover::Takeover;
 use orc_deploy::scoped::check::require_socket;
 use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
 use orc_deploy::watch::runner::Watch;
+use orc_deploy::worktree::data::copy_from_main;
+use orc_deploy::worktree::owner;
 use orc_docker_api::Client;
 use orc_notation::flags::{service, time};
 use orc_terminal::color::Ansi;
@@ -89,6 +91,9 @@ pub(crate) struct ConvergeFlags {
     /// Start services even if they would not find the data that they had, as when its node is down
     #[arg(long)]
     allow_empty_volumes: bool,
+    /// In a linked Git worktree, run a separate copy of the project; later commands there find it without this flag
+    #[arg(long)]
+    pub(super) worktree: bool,
     /// Answer yes to all prompts
     #[arg(short = 'y', long, alias = "y")]
     pub(super) yes: bool,
@@ -163,6 +168,7 @@ pub(crate) struct Create {
 impl Create {
     pub(crate) async fn run(self, session: &Session, mut flags: ProjectFlags) -> Outcome {
         let yes = self.converge.yes;
+        flags.creates_copy = self.converge.worktree;
         let project = flags
             .load_with_consent(session, &self.services, yes)
             .await?;
@@ -173,6 +179,7 @@ impl Create {
         request.remove_orphans &= !flags.as_docker() || self.converge.remove_orphans.is_some();
         let mut context = flags.open_for_release(session, &project).await?;
         context.yes = yes;
+        owner::confirm_takeover(&context).await?;
         context
             .submit(Change::Apply(request, Command::Create))
             .await?;
@@ -185,6 +192,7 @@ impl Create {
 #[command(after_help = "Examples:\n  \
     orc up                       run in the foreground; Ctrl-C stops the project\n  \
     orc up -d --wait             run in the background; return once all services are healthy\n  \
+    orc up -d --worktree         run a separate copy in a linked Git worktree\n  \
     orc up -d --cluster          move the project and its data to the cluster\n  \
     orc up -d --from-docker      take the project and its data over from Docker\n  \
     orc up -d --scale web=3 web  run three containers of one service")]
@@ -219,6 +227,9 @@ pub(crate) struct Up {
     /// Take the project over from Docker, with its images and volumes [default address: that of the docker command]
     #[arg(long, value_name = "ADDRESS", require_equals = true, conflicts_with_all = ["failover", "renew_anon_volumes", "abort_on_container_exit", "abort_on_container_failure", "exit_code_from"])]
     from_docker: Option<Option<String>>,
+    /// Start the copy of a worktree from a snapshot of the main checkout's data
+    #[arg(long, conflicts_with_all = ["failover", "from_docker", "renew_anon_volumes"])]
+    copy_data: bool,
     /// Build on the daemon of this context, and send only the missing layers
     #[arg(long, value_name = "CONTEXT", conflicts_with = "no_build", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     build_on: Option<String>,
@@ -358,6 +369,7 @@ impl Up {
         }
         self.validate(&flags)?;
         let yes = self.converge.yes;
+        flags.creates_copy = self.converge.worktree;
         if self.failover
             && let Some(recorded) = Box::pin(deployed_project(session, &flags)).await
         {
@@ -423,6 +435,16 @@ impl Up {
         }
         let mut context = flags.open_for_release(session, &project).await?;
         context.yes = yes;
+        owner::confirm_takeover(&context).await?;
+        if self.copy_data {
+            Box::pin(copy_from_main(&context, flags.base_load_options(&[])?)).await?;
+        }
+        let suggest_copy = |failure: &Failure| {
+            let kind = failure.error.as_ref().map(Error::kind);
+            if kind == Some(Kind::Conflict) {
+                owner::suggest_copy(&project);
+            }
+        };
         if let Some(name) = &self.build_on {
             let client = building_on(session, name).await;
             context.host = Arc::new(client.context(|| format!("build on context {name}"))?);
@@ -448,7 +470,8 @@ impl Up {
         }
         context
             .submit_interruptible(Change::Apply(request, Command::Up))
-            .await?;
+            .await
+            .inspect_err(suggest_copy)?;
         if ends_early {
             out::line(
                 "end of 'compose up' output, interactive run is not supported in dry-run mode",

@@ -6,19 +6,13 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Kind, Result};
 
 use crate::load::environments::{Definitions, Selected};
-use crate::load::files::{self, COMPOSE_FILES, Files, PathKind};
+use crate::load::files::{self, COMPOSE_FILES, Files, OVERRIDE_FILES, PathKind};
 use crate::load::interpolate::Interpolation;
 use crate::load::reader::{Reader, not_found_as_invalid};
 use crate::load::remote::Address;
 use crate::model::environment::Environment;
+use crate::worktree::{Lookup, WorktreeCopy};
 use crate::yaml::node::{FieldPath, Node, Span};
-
-const OVERRIDE_FILES: [&str; 4] = [
-    "compose.override.yml",
-    "compose.override.yaml",
-    "docker-compose.override.yml",
-    "docker-compose.override.yaml",
-];
 
 /// The subset of the load options that discovery uses.
 pub(crate) struct DiscoveryOptions<'a> {
@@ -416,12 +410,29 @@ pub(crate) fn check_name_is_known(
     Error::all(failure.map(|error| error.within("cannot tell the project's name without `-p`")))
 }
 
-/// Resolves the project name. In order of precedence: `-p`, `COMPOSE_PROJECT_NAME`, the last `name:` in the
-/// files, and the directory name without invalid characters.
+/// Resolves the project name, which is that of the copy in a worktree that runs one.
 pub(crate) fn project_name(
     explicit: Option<&str>,
     location: &ProjectLocation,
     documents: &[Vec<Node>],
+    worktree: Option<&Lookup>,
+    files: &dyn Files,
+) -> Result<(String, Option<WorktreeCopy>)> {
+    let name_in = |directory: &Path| written_name(explicit, location, documents, directory);
+    let directory = &location.name_directory;
+    match worktree {
+        Some(lookup) => WorktreeCopy::find(lookup, files, directory, explicit.is_some(), name_in),
+        None => Ok((name_in(directory)?, None)),
+    }
+}
+
+/// In order of precedence: `-p`, `COMPOSE_PROJECT_NAME`, the last `name:` in the files, and the name of `directory` without
+/// invalid characters.
+fn written_name(
+    explicit: Option<&str>,
+    location: &ProjectLocation,
+    documents: &[Vec<Node>],
+    directory: &Path,
 ) -> Result<String> {
     let from_variable = location.variables.get("COMPOSE_PROJECT_NAME");
     let given = explicit
@@ -446,12 +457,12 @@ pub(crate) fn project_name(
             return Ok(name);
         }
     }
-    let base = location.name_directory.file_name().unwrap_or_default();
+    let base = directory.file_name().unwrap_or_default();
     let name = normalize_name(&base.to_string_lossy());
     match name.is_empty() {
         true => Err(Error::invalid(format!(
             "project name must not be empty: cannot derive one from {}, use `-p`",
-            location.name_directory.display()
+            directory.display()
         ))),
         false => Ok(name),
     }

@@ -16,6 +16,14 @@ pub const COMPOSE_FILES: [&str; 4] = [
     "docker-compose.yaml",
 ];
 
+/// Default names of the file that is loaded after one of [`COMPOSE_FILES`], in order of preference.
+pub const OVERRIDE_FILES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
+
 /// The type of the filesystem entry at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathKind {

@@ -37,4 +37,5 @@ mod up;
 mod volumes;
 mod watch;
 mod why;
+mod worktree;
 mod writers;

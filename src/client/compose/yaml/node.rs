@@ -116,6 +116,45 @@ impl Node {
         }
     }
 
+    /// Takes the value of `json`. What was there keeps its position, and what is new gets that of its parent.
+    pub(crate) fn update(&mut self, json: serde_json::Value) {
+        use serde_json::Value as Json;
+        let blank = Self::new(Value::Null, &self.span);
+        let updated = |mut node: Self, json| {
+            node.update(json);
+            node
+        };
+        self.value = match json {
+            Json::Null => Value::Null,
+            Json::Bool(value) => Value::Bool(value),
+            Json::String(text) => Value::Text(text),
+            Json::Number(number) => number.as_i128().map_or_else(
+                || Value::Float(number.as_f64().unwrap_or_default()),
+                Value::Int,
+            ),
+            Json::Array(items) => {
+                let old = self.list().into_iter().flatten();
+                let old = old.chain(std::iter::repeat(&blank)).cloned();
+                Value::List(
+                    old.zip(items)
+                        .map(|(node, item)| updated(node, item))
+                        .collect(),
+                )
+            }
+            Json::Object(members) => {
+                let mut map = Map::default();
+                for (name, member) in members {
+                    let old = self.map().and_then(|old| old.entry(&name));
+                    let (key, node) =
+                        old.map_or((&blank.span, &blank), |old| (&old.key, &old.node));
+                    let (key, node) = (key.clone(), updated(node.clone(), member));
+                    map.put(name, Entry { key, node });
+                }
+                Value::Map(map)
+            }
+        };
+    }
+
     pub(crate) fn is_null(&self) -> bool {
         matches!(self.value, Value::Null)
     }

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use orc_base::{Error, Result};
+use orc_compose::copy::{release_addresses, remove_proxy_settings};
 use orc_compose::model::protection::{BACKUP, STANDBY, STORAGE};
 use orc_compose::record::data::{DataMount, DataSource, overlaps};
 use orc_compose::record::definition::{PRIVATE_DIR, items_mut, members_mut, remove};
@@ -18,14 +19,6 @@ use crate::backup::{editor, isolation};
 
 /// Scheduled services are in this profile, so they start only on request.
 const SCHEDULED_PROFILE: &str = "scheduled";
-/// Labels and variables from which a reverse proxy takes host names.
-const ROUTING_PREFIXES: [&str; 5] = [
-    orc_host::ingress::settings::ROUTE,
-    "traefik.",
-    "caddy",
-    "VIRTUAL_HOST",
-    "LETSENCRYPT_HOST",
-];
 
 /// A path outside the project directory could be the original's.
 fn inside(relative: &str) -> String {
@@ -219,32 +212,8 @@ fn isolate_network(service: &mut Value, note: &mut dyn FnMut(&str)) {
         remove(service, &["network_mode"]);
         note("it uses the project's network instead of its `network_mode`");
     }
-    // Other services may use the container's name.
-    let alias = service["container_name"].clone();
-    remove(
-        service,
-        &["container_name", "external_links", "mac_address"],
-    );
-    for (_, endpoint) in members_mut(service, "/networks") {
-        remove(
-            endpoint,
-            &[
-                "ipv4_address",
-                "ipv6_address",
-                "link_local_ips",
-                "mac_address",
-            ],
-        );
-        if alias.is_string() {
-            endpoint["aliases"] = endpoint["aliases"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .chain([&alias])
-                .cloned()
-                .collect();
-        }
-    }
+    remove(service, &["external_links"]);
+    release_addresses(service);
     let mut has_hosts = false;
     if let Some(routes) = service
         .as_object_mut()
@@ -260,18 +229,7 @@ fn isolate_network(service: &mut Value, note: &mut dyn FnMut(&str)) {
             service["x-orc-route"] = internal.into();
         }
     }
-    for pointer in ["/labels", "/deploy/labels", "/environment"] {
-        if let Some(Value::Object(pairs)) = service.pointer_mut(pointer) {
-            let count = pairs.len();
-            pairs.retain(|key, _| {
-                !ROUTING_PREFIXES
-                    .iter()
-                    .any(|prefix| key.starts_with(prefix))
-            });
-            has_hosts |= pairs.len() < count;
-        }
-    }
-    if has_hosts {
+    if remove_proxy_settings(service) || has_hosts {
         note("its host names are removed");
     }
 }

@@ -22,6 +22,7 @@ use crate::backup::directory::ProjectDirectory;
 use crate::backup::session::Session;
 use crate::context::ProjectContext;
 use crate::protection::settings;
+use crate::worktree::settings::is_shared;
 
 /// Lists the bind sources that clones have filled, which are therefore data.
 const CLONED_PATHS: &str = "./.orc/cloned";
@@ -121,7 +122,7 @@ fn git_lists(path: &Path, flags: &[&str]) -> Option<bool> {
 }
 
 /// A writable bind mount may also be the user's code.
-fn is_data(own: &Project, path: &Path) -> bool {
+pub(crate) fn is_data(own: &Project, path: &Path) -> bool {
     !own.working_dir.starts_with(path)
         && (kind(path).is_ok_and(|kind| !kind.has_content())
             || cloned_paths(own).contains(&relative(&own.working_dir, path))
@@ -319,6 +320,7 @@ impl Mapping<'_> {
     /// What the same service mounts at the same path, or else the volume with the same key. Adds a bind source to `paths`.
     fn place(&self, item: &Item, paths: &mut BTreeSet<String>) -> Result<ItemKind, String> {
         let (own, source) = (self.own, self.source(item));
+        let copy = own.worktree.as_ref();
         let mount = own.services.values().find_map(|service| {
             let targets = self.targets(item, &service.name);
             service.volumes.iter().find(|mount| {
@@ -336,6 +338,9 @@ impl Mapping<'_> {
             && mount.is_some_and(|mount| mount.kind == "bind")
         {
             let relative = relative(&own.working_dir, path);
+            if copy.is_some_and(|copy| !copy.checkout.contains(path)) {
+                return Err(format!("{} is outside the worktree", path.display()));
+            }
             let is_blank = path.metadata().is_ok_and(|file| file.len() == 0);
             if is_file && !is_database(path) && !is_blank && !paths.contains(&relative) {
                 return Err(format!(
@@ -367,6 +372,7 @@ impl Mapping<'_> {
         ) {
             (Some((_, volume)), _)
                 if volume.external
+                    || copy.is_some_and(|copy| is_shared(volume, copy))
                     || volume
                         .driver_opts
                         .get("type")

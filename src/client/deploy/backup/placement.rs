@@ -190,8 +190,12 @@ impl<'a> Planner<'a> {
             )));
         }
         if !existing.is_empty() && !self.request.force {
+            let way_out = match self.project.worktree {
+                Some(_) => "remove that first, with `orc down -v` for containers and volumes",
+                None => "add --force to do that",
+            };
             return Err(Error::conflict(format!(
-                "this would replace {}: add --force to do that",
+                "this would replace {}: {way_out}",
                 existing.join(", ")
             )));
         }

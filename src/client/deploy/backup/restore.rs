@@ -75,6 +75,29 @@ pub struct Restore {
 }
 
 impl Restore {
+    /// Gives `own` the data, and keeps its files.
+    pub fn into_environment(
+        own: &Project,
+        location: Option<Location>,
+        options: RunOptions,
+    ) -> Self {
+        Self {
+            directory: own.working_dir.clone(),
+            files: own.files.clone(),
+            location,
+            force: false,
+            clone_id: None,
+            withheld: None,
+            journal: None,
+            keeps_replaced: true,
+            start: true,
+            verifies_within: None,
+            options,
+            origin: None,
+            own: Some(own.clone().into()),
+        }
+    }
+
     /// Whether no container may mount the directory, so that writable paths stay where the project has them.
     fn is_temporary(&self) -> bool {
         is_in_checkout(&self.directory)
@@ -478,7 +501,9 @@ impl Restore {
         };
         replaced.await.context(|| INCOMPLETE)?;
         self.record(&context, Phase::Done).await?;
-
+        if self.own.is_some() && !self.start {
+            return Ok(());
+        }
         self.deploy(&context, definition, &images, inherited).await
     }
 

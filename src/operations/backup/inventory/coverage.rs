@@ -2,13 +2,13 @@
 //! items, excluded, or named as missing.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use orc_base::Result;
 use orc_compose::model::protection::{BACKUP, BackupSettings};
 use orc_compose::record::data::{DataMount, DataSource};
 use orc_compose::state::labels;
-use orc_host::backup::{Item, ItemKind, Manifest};
+use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition};
 use orc_host::container::Mount;
 use orc_host::swarm::slot_volumes::normalize;
 use orc_host::swarm::volumes::{ClusterVolume, local_volume};
@@ -26,8 +26,23 @@ struct Coverage<'a> {
     items: &'a mut Vec<Item>,
     settings: Option<BackupSettings>,
     host_paths: bool,
+    unwanted: Vec<PathBuf>,
     /// The volumes of a storage class that are among the items, or named as missing.
     claims: BTreeSet<String>,
+}
+
+/// Takes the items with these titles out of `project`, and returns their paths on the host.
+pub(crate) fn leave_out(project: &mut ProjectDefinition, titles: &[String]) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    for title in titles {
+        if let Some(name) = title.strip_prefix("volume ") {
+            project.excluded_volumes.insert(name.to_owned());
+        } else {
+            let own = project.paths.remove(title);
+            paths.push(own.map_or_else(|| title.into(), |own| own.path));
+        }
+    }
+    paths
 }
 
 /// Adds the absolute paths that are included, the volumes of storage classes, and what is missing.
@@ -35,6 +50,7 @@ pub(crate) async fn complete(
     state: &ProjectState<'_>,
     manifest: &mut Manifest,
     host_paths: bool,
+    unwanted: Vec<PathBuf>,
     reporter: &Reporter,
 ) -> Result<()> {
     let settings = BackupSettings::parse(&state.project.compose[BACKUP])?;
@@ -43,6 +59,7 @@ pub(crate) async fn complete(
         items: &mut manifest.items,
         settings,
         host_paths,
+        unwanted,
         claims: BTreeSet::new(),
     };
     let (mut missing, mut left) = (this.add_claims().await?, Vec::new());
@@ -289,6 +306,9 @@ impl<'a> Coverage<'a> {
     }
 
     fn includes(&self, path: &Path) -> Option<bool> {
+        if self.unwanted.iter().any(|unwanted| unwanted == path) {
+            return Some(false);
+        }
         let listed = self
             .settings
             .as_ref()
