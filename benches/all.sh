@@ -9,7 +9,7 @@ export ORC_BIN
 cd "$(dirname "$0")/.."
 # A capitalized word is the heading of the next table.
 benchmarks=(
-    Containers host-{stack,run,attach,compose,memory} rootless compose-{projects,config,durability} dns
+    Containers host-{stack,worktree,run,attach,compose,memory} rootless compose-{projects,config,durability} dns
     Images host-{pull,rebuild}
     Sweep host-sweep
     Backups backup

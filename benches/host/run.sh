@@ -12,7 +12,7 @@ directory=$(mktemp -d)
 trap 'rm -rf --one-file-system "$directory"' EXIT
 ln -s "$orc" "$directory/orc"
 ln -s "$PWD/target/images" "$directory/images"
-cat benches/measure.sh benches/host/{parts,pull,rebuild,stack,swarm,sweep}.sh >"$directory/lib.sh"
+cat benches/measure.sh benches/host/{parts,pull,rebuild,stack,swarm,sweep,worktree}.sh >"$directory/lib.sh"
 cp benches/host/delay.py target/vm/images/{flask,nginx,postgres}.tar "$directory"
 install -D "$(command -v kubectl)" "$directory/bin/kubectl"
 strip -o "$directory/stripped" "$orc"
@@ -20,4 +20,4 @@ strip -o "$directory/stripped" "$orc"
 . benches/measure.sh
 figure 'size of the binary' "$(stat -c %s "$directory/stripped" | awk '{ printf "%.1f", $1 / 2^20 }')" MiB '<= 80' ''
 parts=${*:2}
-tests/compat/host.sh "$PWD/target/compat/root" "$directory" "${parts:-pull stack memory run attach compose sweep scale cycles rebuild swarm spread}"
+tests/compat/host.sh "$PWD/target/compat/root" "$directory" "${parts:-pull stack worktree memory run attach compose sweep scale cycles rebuild swarm spread}"
