@@ -26,6 +26,7 @@ pub mod outline;
 pub mod prefix;
 pub mod progress;
 pub mod prompt;
+mod repeats;
 pub mod status;
 pub mod table;
 pub mod template;

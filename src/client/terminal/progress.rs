@@ -19,6 +19,7 @@ use serde_json::{Map, Value, json};
 use crate::build_plain::PlainRenderer;
 use crate::color::Ansi;
 use crate::frame::{self, Line, Style};
+use crate::repeats::Repeats;
 use crate::{escape, out, status};
 
 /// Type of progress output (`--progress`).
@@ -73,6 +74,7 @@ struct State {
     last_draw: Option<Instant>,
     /// The last status of each layer, so that plain output prints it only once.
     layers: BTreeMap<(String, String), String>,
+    repeats: Repeats,
     /// The state of each build, by operation ID.
     builds: BTreeMap<usize, PlainRenderer>,
     translator: Translator,
@@ -245,6 +247,9 @@ impl Progress {
     }
 
     fn show_plain(&self, event: &OperationEvent) {
+        if self.state.lock().repeats.is_repeated(event) {
+            return;
+        }
         let subject = escape::line(&event.subject);
         match &event.phase {
             Phase::Started | Phase::Done => {
