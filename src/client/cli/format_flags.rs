@@ -4,6 +4,7 @@ use clap::Args;
 use orc_base::Result;
 use orc_commands::settings;
 use orc_terminal::format::Format;
+use orc_terminal::terminal;
 
 /// Output format flags.
 #[derive(Debug, Clone, Default, Args)]
@@ -25,6 +26,15 @@ impl FormatFlags {
     /// The format for `list`, falling back to its configured default.
     pub(crate) fn parse_for(&self, list: Listing) -> Result<Format> {
         list.format(self.format_string(list).as_deref())
+    }
+
+    /// The width to which `ps` fits its table. `None` if a script may read the output, or the user has chosen a format.
+    pub(crate) fn ps_width(&self, no_trunc: bool, as_docker: bool) -> Option<usize> {
+        let is_for_reading = terminal::stdout_is_terminal()
+            && !no_trunc
+            && !as_docker
+            && self.format_string(Listing::Containers).is_none();
+        is_for_reading.then(|| terminal::size().map_or(usize::MAX, |size| size.columns.into()))
     }
 
     /// The format string from the flags or from `config.json`.

@@ -47,6 +47,12 @@ impl Row {
         }
     }
 
+    /// A field as a table shows it.
+    pub(crate) fn cell(&self, name: &str) -> String {
+        let found = self.fields.iter().find(|(field, _)| *field == name);
+        found.map(|(_, value)| cell(value)).unwrap_or_default()
+    }
+
     pub fn to_json(&self) -> Value {
         let fields = self
             .fields
@@ -158,11 +164,7 @@ fn default_table(columns: &[Column], rows: &[Row]) -> String {
     let titles: Vec<&str> = columns.iter().map(|(title, _)| *title).collect();
     let mut table = Table::new(&titles);
     for row in rows {
-        let cell = |(_, field): &Column| {
-            let found = row.fields.iter().find(|(name, _)| name == field);
-            found.map(|(_, value)| cell(value)).unwrap_or_default()
-        };
-        table.row(columns.iter().map(cell));
+        table.row(columns.iter().map(|(_, field)| row.cell(field)));
     }
     table.render()
 }

@@ -7,6 +7,14 @@ use crate::escape;
 const MIN_COLUMN_WIDTH: usize = 10;
 const COLUMN_GAP: usize = 3;
 
+/// The length of the longest line, if the columns' widest cells have these widths.
+pub(crate) fn line_width(widths: &[usize]) -> usize {
+    let padded = |width: &usize| (width + COLUMN_GAP).max(MIN_COLUMN_WIDTH);
+    widths.split_last().map_or(0, |(last, others)| {
+        last + others.iter().map(padded).sum::<usize>()
+    })
+}
+
 #[derive(Debug, Default)]
 pub struct Table {
     rows: Vec<Vec<String>>,

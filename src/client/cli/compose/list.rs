@@ -32,7 +32,7 @@ pub(crate) struct Ps {
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
-    /// Do not truncate IDs and commands
+    /// Do not truncate IDs and commands, or fit the table to the terminal
     #[arg(long)]
     no_trunc: bool,
     /// Include containers of services that are not defined in the Compose file
@@ -97,7 +97,11 @@ impl Ps {
             .iter()
             .map(|container| views::project::row(container, &project.name, now, self.no_trunc))
             .collect();
-        format.print(views::project::COLUMNS, &rows)?;
+        let columns = views::project::COLUMNS;
+        match self.format.ps_width(self.no_trunc, flags.as_docker()) {
+            Some(width) => out::bytes(views::ps::fit(columns, rows, &containers, width).as_bytes()),
+            None => format.print(columns, &rows)?,
+        }
         Ok(OK)
     }
 

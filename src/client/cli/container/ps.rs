@@ -7,7 +7,7 @@ use orc_commands::exit::{OK, Outcome};
 use orc_host::container::ContainerFilter;
 use orc_notation::flags::filter;
 use orc_terminal::out;
-use orc_terminal::views::describe;
+use orc_terminal::views::{describe, ps};
 use serde_json::Value;
 
 use crate::format_flags::{FormatFlags, Listing};
@@ -51,7 +51,7 @@ pub(crate) struct Ps {
     /// Show the most recently created container, in any state
     #[arg(short, long)]
     latest: bool,
-    /// Do not truncate IDs and commands
+    /// Do not truncate IDs and commands, or fit the table to the terminal
     #[arg(long)]
     no_trunc: bool,
     /// Print only IDs
@@ -128,7 +128,13 @@ impl Ps {
                 row.set("Size", format!("{writable} (virtual {total})"));
             }
         }
-        format.print(&columns, &rows)?;
+        match self
+            .format
+            .ps_width(self.no_trunc, session.endpoint.client.as_docker)
+        {
+            Some(width) => out::bytes(ps::fit(&columns, rows, &containers, width).as_bytes()),
+            None => format.print(&columns, &rows)?,
+        }
         Ok(OK)
     }
 }

@@ -8,6 +8,7 @@ pub mod info;
 pub mod node;
 pub mod pretty;
 pub mod project;
+pub mod ps;
 pub mod revision;
 pub mod service;
 pub mod source;
