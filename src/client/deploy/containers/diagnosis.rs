@@ -23,6 +23,20 @@ pub struct Report {
     pub related: Related,
 }
 
+/// Says so if the container cannot start another process or thread.
+async fn process_limit(host: &dyn orc_host::Host, container: &Container) -> Option<String> {
+    container
+        .spec
+        .resources
+        .pids
+        .filter(|limit| *limit > 0 && container.state.is_running())?;
+    let stats = host.stats(&container.id).await.ok()?;
+    let (name, limit) = (&container.name, stats.pids_max?);
+    (stats.pids? >= limit).then(|| {
+        format!("{name} has reached its limit of {limit} processes and threads: raise `pids_limit`")
+    })
+}
+
 /// `name` is a container, or a service of `project`. If `project` is `None`, the service may belong to any
 /// project.
 pub async fn explain(
@@ -76,6 +90,9 @@ pub async fn explain(
             diagnosis.log.clear();
         }
         report.findings.push(diagnosis.to_string());
+        report
+            .findings
+            .extend(process_limit(&*host, container).await);
     }
     let ports = if containers.is_empty() || report.cluster_service.is_some() {
         let service = report.cluster_service.as_deref().unwrap_or(name);
