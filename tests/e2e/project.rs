@@ -263,6 +263,7 @@ transcripts! {
     remote_files: cluster;
     rebuild: host;
     docker_names: host, cluster;
+    service_names: host, cluster;
     unreadable_image: host;
     copies: cluster;
     pulled: host, cluster;

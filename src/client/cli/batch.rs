@@ -15,24 +15,6 @@ where
     report(join_all(names.iter().cloned().map(action)).await)
 }
 
-/// Like [`for_each`], for names that may have failed to resolve.
-pub(crate) async fn for_each_found<F>(
-    names: Vec<Result<String>>,
-    action: impl Fn(String) -> F,
-) -> Outcome
-where
-    F: Future<Output = Result<String>>,
-{
-    let action = &action;
-    let results = names.into_iter().map(|name| async move {
-        match name {
-            Ok(name) => action(name).await,
-            Err(error) => Err(error),
-        }
-    });
-    report(join_all(results).await)
-}
-
 /// Prints each output or error. Fails if there is an error.
 pub(crate) fn report(results: Vec<Result<String>>) -> Outcome {
     let mut failed = false;

@@ -10,6 +10,7 @@ use orc_docker_api::Client;
 use orc_terminal::template::Template;
 use orc_terminal::{error, escape, json, out, terminal};
 
+use crate::container::targets;
 use crate::image::platform::PlatformFlag;
 use crate::session::Session;
 
@@ -116,10 +117,22 @@ impl InspectArgs {
         let output = OutputFormat::parse(self.format.as_deref())?;
         let client = session.client().await?;
         let mut objects = Vec::new();
+        let may_be_container = matches!(kind, None | Some(Kind::Container));
         for name in &self.names {
+            if may_be_container
+                && let Some((_, replicas)) = targets::find_if_service(session, name).await
+            {
+                for replica in replicas {
+                    let object = async {
+                        look_up(&client, replica.id()?, Some(Kind::Container), self.size).await
+                    };
+                    objects.push(object.await);
+                }
+                continue;
+            }
             let mut object = look_up(&client, name, kind, self.size).await;
             if object.is_err()
-                && matches!(kind, None | Some(Kind::Container))
+                && may_be_container
                 && let Some(id) = named::find(session, name).await
             {
                 object = look_up(&client, &id, kind, self.size).await;

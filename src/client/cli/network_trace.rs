@@ -11,6 +11,7 @@ use orc_host::network::trace::TraceRequest;
 use orc_host::telemetry::Telemetry as _;
 use orc_terminal::{escape, out};
 
+use crate::container::targets;
 use crate::session::Session;
 
 /// Find out what stops a connection from a container
@@ -41,7 +42,7 @@ pub(crate) struct Trace {
 impl Trace {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let (host, port, protocol) = parse_destination(&self.to)?;
-        let from = Selector {
+        let mut from = Selector {
             name: self.from,
             project: self
                 .project_name
@@ -49,6 +50,12 @@ impl Trace {
                 .unwrap_or_default(),
             namespace: self.namespace.unwrap_or_default(),
         };
+        if from.project.is_empty()
+            && from.namespace.is_empty()
+            && let Some((project, _)) = targets::find_if_service(session, &from.name).await
+        {
+            from.project = project;
+        }
         let request = TraceRequest {
             from,
             host,

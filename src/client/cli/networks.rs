@@ -15,10 +15,13 @@ use orc_terminal::out;
 use orc_terminal::views::describe;
 
 use crate::batch::for_each;
+use crate::container::targets::Targets;
 use crate::format_flags::{FormatFlags, Listing};
 use crate::inspect;
 use crate::session::Session;
 use crate::system::prune;
+
+const EDIT_NETWORKS: &str = "change its `networks` in the Compose file";
 
 /// Manage networks
 #[derive(Debug, Subcommand)]
@@ -353,7 +356,7 @@ pub(crate) struct Connect {
     gw_priority: i64,
     /// Network name or ID
     network: String,
-    /// Container name or ID
+    /// Container, or service of the current Compose project
     container: String,
 }
 
@@ -376,11 +379,15 @@ impl Connect {
             gateway_priority: self.gw_priority,
             ..EndpointSpec::default()
         };
-        session
-            .host()
-            .await?
-            .connect_network(&self.container, &endpoint)
-            .await?;
+        let selection = Targets::new(vec![self.container]).resolve(session).await?;
+        selection.reject_cluster("`network connect`", EDIT_NETWORKS)?;
+        if endpoint.ipv4.is_some() || endpoint.ipv6.is_some() {
+            selection.only("give one address to")?;
+        }
+        let host = session.host().await?;
+        for id in selection.ids()? {
+            host.connect_network(&id, &endpoint).await?;
+        }
         Ok(OK)
     }
 }
@@ -392,15 +399,25 @@ pub(crate) struct Disconnect {
     force: bool,
     /// Network name or ID
     network: String,
-    /// Container name or ID
+    /// Container, or service of the current Compose project
     container: String,
 }
 
 impl Disconnect {
     async fn run(self, session: &Session) -> Outcome {
         let host = session.host().await?;
-        host.disconnect_network(&self.network, &self.container, self.force)
+        let selection = Targets::new(vec![self.container.clone()])
+            .resolve(session)
             .await?;
+        selection.reject_cluster("`network disconnect`", EDIT_NETWORKS)?;
+        let ids = match selection.ids() {
+            Err(error) if self.force && error.kind() == Kind::NotFound => vec![self.container],
+            ids => ids?,
+        };
+        for id in ids {
+            host.disconnect_network(&self.network, &id, self.force)
+                .await?;
+        }
         Ok(OK)
     }
 }

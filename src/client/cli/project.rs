@@ -1,5 +1,7 @@
 //! The flags that select a Compose project, and loading that project.
 
+mod offline;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -163,6 +165,7 @@ impl ServiceFlags {
         ProjectFlags {
             file: self.file,
             project_name: self.project_name,
+            remotes: Some(Arc::new(Fetcher::new(session.endpoint.clone(), |_| None))),
             ..ProjectFlags::for_daemon(&session.endpoint)
         }
     }

@@ -27,11 +27,14 @@ pub enum Target {
 }
 
 impl Target {
-    /// The ID of the container, or the name of the service's first container.
+    /// The ID of the container, or the name of the service's first replica that runs, or else of its first.
     pub fn first(&self) -> &str {
         match self {
             Self::Container(container) => &container.id,
-            Self::Service(containers) => &containers[0].name,
+            Self::Service(containers) => {
+                let running = containers.iter().find(|one| one.state.is_running());
+                &running.unwrap_or(&containers[0]).name
+            }
         }
     }
 }
@@ -114,7 +117,7 @@ pub async fn service_containers(
     Ok(containers)
 }
 
-pub(crate) fn replica_number(container: &Container) -> u64 {
+pub fn replica_number(container: &Container) -> u64 {
     let number = container.labels.get(labels::CONTAINER_NUMBER);
     number
         .and_then(|number| number.parse().ok())

@@ -1,7 +1,6 @@
 //! `compose exec` and `compose attach`.
 
 use clap::Args;
-use orc_base::Error;
 use orc_commands::attach::{self, AttachOptions};
 use orc_commands::exit::{OK, Outcome};
 use orc_commands::{input, settings};
@@ -11,6 +10,7 @@ use orc_host::exec::ExecSpec;
 use orc_host::stream::Begin;
 use orc_terminal::{escape, out, terminal};
 
+use crate::container::exec::name_and_command;
 use crate::project::ProjectFlags;
 use crate::session::Session;
 
@@ -44,17 +44,16 @@ pub(crate) struct Exec {
     /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
-    /// Service, command and arguments
-    #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["SERVICE", "COMMAND"])]
+    /// Service, command and arguments [default: bash, or else sh]
+    #[arg(required = true, trailing_var_arg = true, value_names = ["SERVICE", "COMMAND"])]
     service_and_command: Vec<String>,
 }
 
 impl Exec {
     /// Exits with the command's exit code.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let Some((service, command)) = self.service_and_command.split_first() else {
-            return Err(Error::invalid("a service and a command are required").into());
-        };
+        let (service, command) =
+            name_and_command(&self.service_and_command, self.detach, flags.as_docker())?;
         let project = flags.load_for_name()?;
         let context = flags.open_for_access(session, &project).await?;
         let container = containers::replica(&context, service, self.index).await?;
@@ -77,7 +76,7 @@ impl Exec {
                 None => text.clone(),
             });
         let spec = ExecSpec {
-            command: command.to_vec(),
+            command,
             env: input::variables(&Vec::from_iter(variables), &[])?,
             working_dir: self.workdir,
             user: self.user,

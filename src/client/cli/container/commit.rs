@@ -17,7 +17,7 @@ use crate::session::Session;
 pub(crate) struct Commit {
     #[command(flatten)]
     flags: CommitFlags,
-    /// Container name or ID
+    /// Container, or service of the current Compose project
     #[arg(value_name = "CONTAINER")]
     container: String,
     /// Name and optional tag of the new image
@@ -77,8 +77,8 @@ impl CommitFlags {
 impl Commit {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = session.host().await?;
-        let flags = self.flags;
-        out::line(&flags.commit(&*host, &self.container, self.name).await?);
+        let container = targets::find_one(session, &*host, &self.container).await?;
+        out::line(&self.flags.commit(&*host, &container, self.name).await?);
         Ok(OK)
     }
 }
@@ -86,7 +86,7 @@ impl Commit {
 /// Show changes to a container's filesystem
 #[derive(Debug, Args)]
 pub(crate) struct Diff {
-    /// Container name or ID
+    /// Container, or service of the current Compose project
     #[arg(value_name = "CONTAINER")]
     container: String,
 }
@@ -114,7 +114,7 @@ pub(crate) struct Export {
     /// Write to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Container name or ID
+    /// Container, or service of the current Compose project
     #[arg(value_name = "CONTAINER")]
     container: String,
 }
@@ -124,8 +124,9 @@ impl Export {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         archive::check_output(self.output.as_deref())?;
         let host = session.host().await?;
+        let container = targets::find_one(session, &*host, &self.container).await?;
         archive::save(
-            host.export_container(&self.container).await?,
+            host.export_container(&container).await?,
             self.output.as_deref(),
         )
         .await?;

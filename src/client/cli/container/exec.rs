@@ -1,7 +1,7 @@
 //! `exec`: runs a command in a running container.
 
 use clap::Args;
-use orc_base::{Error, Kind};
+use orc_base::{Error, Kind, Result};
 use orc_commands::attach;
 use orc_commands::exit::Outcome;
 use orc_commands::settings;
@@ -16,9 +16,9 @@ use crate::session::Session;
 /// Run a command in a running container
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc exec -it web sh          open a shell in container `web`\n  \
+    orc exec web                 open a shell in the container or service `web`\n  \
     orc exec web cat /etc/hosts\n  \
-    orc exec web sh              open a shell in the Compose or cluster service `web`")]
+    orc exec -it db psql         run an interactive command")]
 pub(crate) struct Exec {
     /// Run the command in the background
     #[arg(short, long)]
@@ -49,17 +49,36 @@ pub(crate) struct Exec {
     workdir: Option<String>,
     #[command(flatten)]
     project: ServiceFlags,
-    /// Container or service of the current Compose project, then the command and its arguments
-    #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["NAME", "COMMAND"])]
+    /// Container or service of the current Compose project, then the command and its arguments [default: bash, or else sh]
+    #[arg(required = true, trailing_var_arg = true, value_names = ["NAME", "COMMAND"])]
     name_and_command: Vec<String>,
+}
+
+/// Splits the arguments of `exec` into a name and a command, which is a shell if they have none.
+pub(crate) fn name_and_command(
+    words: &[String],
+    detach: bool,
+    as_docker: bool,
+) -> Result<(&String, Vec<String>)> {
+    const SHELL: [&str; 3] = [
+        "sh",
+        "-c",
+        "command -v bash >/dev/null && exec bash; exec sh",
+    ];
+    match words {
+        [name] if !detach && !as_docker => Ok((name, SHELL.map(str::to_owned).into())),
+        [name, command @ ..] if !command.is_empty() => Ok((name, command.to_vec())),
+        _ => Err(Error::invalid(
+            "a command is required: add one after the name, such as `sh`",
+        )),
+    }
 }
 
 impl Exec {
     /// Exits with the command's exit code.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let Some((name, command)) = self.name_and_command.split_first() else {
-            return Err(Error::invalid("a container and a command are required").into());
-        };
+        let as_docker = session.endpoint.client.as_docker;
+        let (name, command) = name_and_command(&self.name_and_command, self.detach, as_docker)?;
         let keys = settings::detach_keys(self.detach_keys.as_deref())?;
         let host = session.host().await?;
         let flags = self.project.into_project_flags(session);
@@ -72,12 +91,12 @@ impl Exec {
             Err(error) if error.kind() == Kind::NotFound => {
                 let project = flags.load_or_name(&[]).ok().map(|project| project.name);
                 let task = targets::find_task(session, project.as_deref(), name).await?;
-                (task.ok_or(error)?, !session.endpoint.client.as_docker)
+                (task.ok_or(error)?, !as_docker)
             }
             Err(error) => return Err(error.into()),
         };
         let mut spec = ExecSpec {
-            command: command.to_vec(),
+            command,
             env: crate::env_files::variables(&self.env, &self.env_file)?,
             working_dir: self.workdir,
             user: self.user,
@@ -88,10 +107,12 @@ impl Exec {
             privileged: self.privileged,
             ..ExecSpec::default()
         };
-        if is_service {
-            // A service gets the defaults of `orc compose exec`.
+        if is_service || self.name_and_command.len() == 1 {
+            // The defaults of `orc compose exec`. A TTY would corrupt output that goes to a file or a pipe.
             spec.stdin = !self.detach;
-            spec.tty = !self.detach && terminal::stdin_is_terminal();
+            spec.tty = !self.detach
+                && terminal::stdin_is_terminal()
+                && (self.tty || terminal::stdout_is_terminal());
         }
         attach::exec(&*host, &id, spec, self.detach, keys).await
     }

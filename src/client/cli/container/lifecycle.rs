@@ -1,15 +1,19 @@
 //! Container lifecycle commands: `stop`, `restart`, `kill`, `pause`, `unpause`, `rm`, `rename` and `wait`.
 
 use clap::Args;
-use orc_base::Kind;
+use orc_base::{Error, Kind};
 use orc_commands::exit::{OK, Outcome};
+use orc_compose::job::request::Change;
+use orc_compose::plan;
 use orc_host::container::stop::StopOptions;
 use orc_host::container::{RemoveOptions, WaitFor};
 use orc_notation::flags::time;
 
-use crate::batch::{for_each, for_each_found};
-use crate::container::targets::{Order, Targets};
+use crate::container::selection::{Found, Order};
+use crate::container::targets::Targets;
 use crate::session::Session;
+
+const STOP_SIGNAL: &str = "set `stop_signal` in the Compose file";
 
 /// Stop or restart containers
 #[derive(Debug, Args)]
@@ -33,9 +37,17 @@ pub(crate) struct Stop {
 impl Stop {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let options = self.options();
-        self.targets
-            .for_each(session, Order::Concurrent, async |host, name| {
-                host.stop_container(name, &options).await
+        let mut selection = self.targets.resolve(session).await?;
+        if self.signal.is_some() {
+            selection.reject_cluster("`--signal`", STOP_SIGNAL)?;
+        }
+        let timeout = options.timeout;
+        selection
+            .change_cluster(|services| Change::Stop(plan::Stop { services, timeout }))
+            .await?;
+        selection
+            .for_each(Order::Concurrent, async |host, id| {
+                host.stop_container(id, &options).await
             })
             .await
     }
@@ -47,9 +59,21 @@ impl Stop {
         } else {
             Order::Concurrent
         };
-        self.targets
-            .for_each(session, order, async |host, name| {
-                host.restart_container(name, &options).await
+        let mut selection = self.targets.resolve(session).await?;
+        if self.signal.is_some() {
+            selection.reject_cluster("`--signal`", STOP_SIGNAL)?;
+        }
+        let restart = |services| plan::Restart {
+            services,
+            timeout: options.timeout,
+            no_deps: true,
+        };
+        selection
+            .change_cluster(|services| Change::Restart(restart(services)))
+            .await?;
+        selection
+            .for_each(order, async |host, id| {
+                host.restart_container(id, &options).await
             })
             .await
     }
@@ -76,9 +100,18 @@ impl Kill {
     /// Fails for a container that is not running.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let signal = Some(self.signal.as_str());
-        self.targets
-            .for_each(session, Order::Concurrent, async |host, name| {
-                host.kill_container(name, signal).await
+        let mut selection = self.targets.resolve(session).await?;
+        let kill = |services| plan::Kill {
+            services,
+            signal: Some(self.signal.clone()),
+            remove_orphans: false,
+        };
+        selection
+            .change_cluster(|services| Change::Kill(kill(services)))
+            .await?;
+        selection
+            .for_each(Order::Concurrent, async |host, id| {
+                host.kill_container(id, signal).await
             })
             .await
     }
@@ -87,27 +120,27 @@ impl Kill {
 /// Pause or unpause containers
 #[derive(Debug, Args)]
 pub(crate) struct Pause {
-    /// Container names or IDs
-    #[arg(required = true, value_name = "CONTAINER")]
-    names: Vec<String>,
+    #[command(flatten)]
+    targets: Targets,
 }
 
 impl Pause {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let host = &session.host().await?;
-        for_each(&self.names, |name| async move {
-            host.pause_container(&name).await?;
-            Ok(name)
-        })
-        .await
+        let selection = self.targets.resolve(session).await?;
+        selection
+            .for_each(Order::Concurrent, async |host, id| {
+                host.pause_container(id).await
+            })
+            .await
     }
 
     pub(crate) async fn unpause(self, session: &Session) -> Outcome {
-        let host = &session.host().await?;
-        for_each(&self.names, |name| async move {
-            host.unpause_container(&name).await.map(|()| name)
-        })
-        .await
+        let selection = self.targets.resolve(session).await?;
+        selection
+            .for_each(Order::Concurrent, async |host, id| {
+                host.unpause_container(id).await
+            })
+            .await
     }
 }
 
@@ -127,10 +160,9 @@ pub(crate) struct Rm {
 impl Rm {
     /// With `-f`, a missing container is not an error.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let host = session.host().await?;
-        let mut names = self.targets.resolve(session, &*host).await;
+        let mut selection = self.targets.resolve(session).await?;
         if self.force {
-            names.retain(|name| match name {
+            selection.found.retain(|found| match found {
                 Err(error) if error.kind() == Kind::NotFound => {
                     if session.endpoint.client.as_docker {
                         orc_terminal::error::print(error);
@@ -144,21 +176,45 @@ impl Rm {
             force: self.force,
             volumes: self.volumes,
         };
-        let host = &host;
-        for_each_found(names, |name| async move {
-            match host.remove_container(&name, options).await {
-                Err(error) if options.force && error.kind() == Kind::NotFound => Ok(String::new()),
-                removed => removed.map(|()| name),
-            }
-        })
-        .await
+        let is_running_task =
+            |found: &&Found| found.container.state.is_active() && found.cluster_service.is_some();
+        if !self.force
+            && let Some(found) = selection.found.iter().flatten().find(is_running_task)
+        {
+            let name = &found.name;
+            return Err(Error::conflict(format!(
+                "container {name} is running: stop it first, or use `--force`"
+            ))
+            .into());
+        }
+        let remove = |services| plan::Remove {
+            services,
+            stop: self.force,
+            volumes: self.volumes,
+        };
+        selection
+            .change_cluster(|services| Change::Remove {
+                options: remove(services),
+                asks: false,
+            })
+            .await?;
+        selection
+            .print_each(Order::Concurrent, async |host, found| {
+                match host.remove_container(found.id()?, options).await {
+                    Err(error) if options.force && error.kind() == Kind::NotFound => {
+                        Ok(String::new())
+                    }
+                    removed => removed.map(|()| found.name.clone()),
+                }
+            })
+            .await
     }
 }
 
 /// Rename a container
 #[derive(Debug, Args)]
 pub(crate) struct Rename {
-    /// Container name or ID
+    /// Container, or service with one replica
     #[arg(value_name = "CONTAINER")]
     name: String,
     /// New container name
@@ -168,10 +224,13 @@ pub(crate) struct Rename {
 impl Rename {
     /// Prints nothing, as Docker does.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let selection = Targets::new(vec![self.name]).resolve(session).await?;
+        selection.reject_cluster("`rename`", "set `container_name` in the Compose file")?;
+        let id = selection.only("rename")?;
         session
             .host()
             .await?
-            .rename_container(&self.name, &self.new_name)
+            .rename_container(id, &self.new_name)
             .await?;
         Ok(OK)
     }
@@ -180,21 +239,20 @@ impl Rename {
 /// Wait for containers to exit and print their exit codes
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
-    /// Container names or IDs
-    #[arg(required = true, value_name = "CONTAINER")]
-    names: Vec<String>,
+    #[command(flatten)]
+    targets: Targets,
 }
 
 impl Wait {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let host = &session.host().await?;
-        for_each(&self.names, |name| async move {
-            Ok(host
-                .wait_container(&name, WaitFor::NotRunning)
-                .await?
-                .code
-                .to_string())
-        })
-        .await
+        let selection = self.targets.resolve(session).await?;
+        selection
+            .print_each(Order::Concurrent, async |host, found| {
+                let exit = host
+                    .wait_container(found.id()?, WaitFor::NotRunning)
+                    .await?;
+                Ok(exit.code.to_string())
+            })
+            .await
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod log_flags;
 pub(crate) mod logs;
 pub(crate) mod ps;
 pub(crate) mod run;
+pub(crate) mod selection;
 pub(crate) mod spec;
 pub(crate) mod start;
 pub(crate) mod stats;

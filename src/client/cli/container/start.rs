@@ -1,14 +1,16 @@
 //! `start` and `attach` for existing containers.
 
 use clap::{ArgAction, Args};
-use orc_base::Error;
 use orc_commands::attach::{self, AttachOptions};
 use orc_commands::exit::{Failure, OK, Outcome};
 use orc_commands::settings;
 use orc_commands::stdio::StdioOptions;
+use orc_compose::job::request::Change;
+use orc_compose::plan;
 use orc_host::stream::Begin;
 
-use crate::container::targets::{Order, Targets};
+use crate::container::selection::Order;
+use crate::container::targets::{self, Targets};
 use crate::session::Session;
 
 /// Start stopped containers
@@ -30,20 +32,24 @@ pub(crate) struct Start {
 impl Start {
     /// When attached, exits with the container's exit code.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let mut selection = self.targets.resolve(session).await?;
         if !self.attach && !self.interactive {
-            return self
-                .targets
-                .for_each(session, Order::Sequential, async |host, name| {
-                    host.start_container(name).await
+            let start = |services| plan::Start {
+                services,
+                ..plan::Start::default()
+            };
+            selection
+                .change_cluster(|services| Change::Start(start(services)))
+                .await?;
+            return selection
+                .for_each(Order::Sequential, async |host, id| {
+                    host.start_container(id).await
                 })
                 .await;
         }
+        selection.reject_cluster("`start --attach`", "use `orc start`, and then `orc attach`")?;
         let host = session.host().await?;
-        let mut names = self.targets.resolve(session, &*host).await.into_iter();
-        let (Some(name), None) = (names.next(), names.next()) else {
-            return Err(Error::invalid("cannot attach to multiple containers at once").into());
-        };
-        let container = host.inspect_container(&name?).await?;
+        let container = host.inspect_container(selection.only("attach to")?).await?;
         let options = StdioOptions {
             stdin: self.interactive && container.spec.open_stdin,
             detach: settings::detach_keys(self.detach_keys.as_deref())?,
@@ -67,7 +73,7 @@ pub(crate) struct AttachCommand {
     /// Key sequence for detaching from the container
     #[arg(long, value_name = "KEYS")]
     detach_keys: Option<String>,
-    /// Container name or ID
+    /// Container, or service of the current Compose project
     #[arg(value_name = "CONTAINER")]
     name: String,
 }
@@ -82,7 +88,9 @@ impl AttachCommand {
             keys,
             from: Begin::Now,
         };
-        let code = attach::attach(&*session.host().await?, &self.name, options).await?;
+        let host = session.host().await?;
+        let name = targets::find_one(session, &*host, &self.name).await?;
+        let code = attach::attach(&*host, &name, options).await?;
         Ok(code.unwrap_or(OK))
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct StatsFlags {
 pub(crate) struct Stats {
     #[command(flatten)]
     flags: StatsFlags,
-    /// Containers to show [default: all running containers]
+    /// Containers, or services of the current Compose project [default: all running containers]
     #[arg(value_name = "CONTAINER")]
     names: Vec<String>,
 }
@@ -54,13 +54,13 @@ impl Stats {
     /// Runs until interrupted, or until all named containers are gone.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = session.host().await?;
-        let names = Targets::new(self.names).resolve(session, &*host).await;
+        let named = Targets::new(self.names).resolve(session).await?;
         let selection = Selection {
             filter: ContainerFilter {
                 all: self.flags.all,
                 ..ContainerFilter::default()
             },
-            names: names.into_iter().collect::<Result<_, _>>()?,
+            names: named.ids()?,
         };
         show(&*host, &self.flags, &selection.names, async || {
             selection.containers(&*host).await

@@ -22,7 +22,7 @@ const EVENT_GO_TYPE: &str = "events.Message";
 /// List the processes running in a container
 #[derive(Debug, Args)]
 pub(crate) struct Top {
-    /// Container name or ID
+    /// Container, or service of the current Compose project
     #[arg(value_name = "CONTAINER")]
     name: String,
     /// Options for the host's ps; the default is `-ef`
@@ -52,7 +52,7 @@ impl Top {
 /// List the port mappings of a container
 #[derive(Debug, Args)]
 pub(crate) struct PortCommand {
-    /// Container name or ID
+    /// Container, or service of the current Compose project
     #[arg(value_name = "CONTAINER")]
     name: String,
     /// Container port, such as 80/tcp
@@ -64,8 +64,9 @@ impl PortCommand {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let requested: Option<Port> = self.port.as_deref().map(str::parse).transpose()?;
         let host = session.host().await?;
-        let name = targets::find_one(session, &*host, &self.name).await?;
-        let container = host.inspect_container(&name).await?;
+        let container = targets::find_first(session, &*host, &self.name)
+            .await?
+            .container;
         let mut published = container.published.clone();
         published.sort();
         let mut shown = false;

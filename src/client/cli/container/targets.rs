@@ -7,18 +7,17 @@ use std::cell::LazyCell;
 use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_commands::cluster::task_container;
-use orc_commands::exit::Outcome;
 use orc_compose::model::Project;
 use orc_compose::record::Location;
-use orc_compose::state::labels;
+use orc_compose::state::{labels, names};
 use orc_deploy::containers::{self, Target, named};
 use orc_deploy::protection::environment::check_selected;
 use orc_deploy::select;
 use orc_host::Host;
-use orc_host::container::Container;
+use orc_host::container::{Container, ContainerFilter};
 use orc_host::swarm::STACK;
 
-use crate::batch::{for_each_found, report};
+use crate::container::selection::{Found, Selection};
 use crate::project::{ProjectFlags, ServiceFlags};
 use crate::session::Session;
 
@@ -51,18 +50,97 @@ pub(super) async fn find(
     found
 }
 
-/// Finds the container that `name` means to a command that works on one: for a service, its first replica.
+/// The name or ID of the container that [`find_first`] finds.
 pub(super) async fn find_one(session: &Session, host: &dyn Host, name: &str) -> Result<String> {
+    Ok(find_first(session, host, name).await?.id()?.to_owned())
+}
+
+/// Finds the container that `name` means to a command that works on one: for a service, its first replica that
+/// runs, or else its first.
+pub(super) async fn find_first(session: &Session, host: &dyn Host, name: &str) -> Result<Found> {
     let flags = ServiceFlags::default().into_project_flags(session);
-    match find(session, host, name, || flags.load_or_name(&[])).await {
-        Err(error) if error.kind() == Kind::NotFound && session.is_manager().await => {
-            let project = flags.load_or_name(&[]).ok().map(|project| project.name);
-            find_task(session, project.as_deref(), name)
-                .await?
-                .ok_or(error)
+    let project = LazyCell::new(|| flags.load_or_name(&[]));
+    match find_all(session, host, name, || project.clone()).await {
+        Ok(mut all) => {
+            let running = all
+                .iter()
+                .position(|found| found.container.state.is_running());
+            Ok(all.swap_remove(running.unwrap_or(0)))
         }
-        target => Ok(target?.first().to_owned()),
+        Err(error) if error.kind() == Kind::NotFound && session.is_manager().await => {
+            let project = project.as_ref().ok().map(|project| project.name.as_str());
+            let id = find_task(session, project, name).await?.ok_or(error)?;
+            Ok(Found::new(&host.inspect_container(&id).await?, name, &id))
+        }
+        Err(error) => Err(error),
     }
+}
+
+/// Finds the container that `name` means, or all replicas of the service, also on a cluster. Never empty.
+async fn find_all(
+    session: &Session,
+    host: &dyn Host,
+    name: &str,
+    load: impl Fn() -> Result<Project>,
+) -> Result<Vec<Found>> {
+    match find(session, host, name, &load).await {
+        Ok(Target::Container(container)) => {
+            // The daemon does not know the `container_name` of a task.
+            let is_alias =
+                container.labels.contains_key(STACK) && host.inspect_container(name).await.is_err();
+            let handle = if is_alias {
+                container.id.as_str()
+            } else {
+                name
+            };
+            Ok(vec![Found::new(&container, name, handle)])
+        }
+        Ok(Target::Service(replicas)) => {
+            Ok(Vec::from_iter(replicas.iter().map(|replica| {
+                Found::new(replica, &replica.name, &replica.name)
+            })))
+        }
+        Err(error)
+            if error.kind() == Kind::NotFound
+                && !session.endpoint.client.as_docker
+                && let Ok(project) = load()
+                && containers::check_service(&project, name).is_ok()
+                && session.is_manager().await =>
+        {
+            let options = ProjectFlags::default().run_options();
+            let context = select::open_at(session, options, &project, Location::Cluster).await?;
+            let mut replicas =
+                containers::list(&context, &[name.to_owned()], ContainerFilter::everything())
+                    .await?;
+            replicas.retain(|replica| !names::is_one_off(replica));
+            replicas.sort_by_key(containers::replica_number);
+            if replicas.is_empty() {
+                return Err(error);
+            }
+            Ok(Vec::from_iter(replicas.iter().map(|replica| Found {
+                cluster_service: Some(name.to_owned()),
+                ..Found::new(replica, &replica.name, &replica.id)
+            })))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// For a command whose names are usually something else: the project and the replicas, if `name` is a service
+/// and no container. Other names cause no warning, download or decryption.
+pub(crate) async fn find_if_service(session: &Session, name: &str) -> Option<(String, Vec<Found>)> {
+    if session.endpoint.client.as_docker {
+        return None;
+    }
+    let project = ProjectFlags::for_daemon(&session.endpoint)
+        .load_offline()
+        .ok()?;
+    containers::check_service(&project, name).ok()?;
+    let host = session.host().await.ok()?;
+    let all = find_all(session, &*host, name, || Ok(project.clone()))
+        .await
+        .ok()?;
+    (all[0].name != name).then_some((project.name, all))
 }
 
 /// With `--env-name`, the project must not be another, protected environment.
@@ -107,14 +185,6 @@ pub(super) async fn find_task(
     Ok(found)
 }
 
-/// How a command works through several containers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Order {
-    Concurrent,
-    /// In the order of the arguments, because a container may need the links or namespaces of an earlier one.
-    Sequential,
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct Targets {
     #[command(flatten)]
@@ -126,63 +196,27 @@ pub(crate) struct Targets {
 
 impl Targets {
     /// For a command that has no project flags.
-    pub(super) fn new(names: Vec<String>) -> Self {
+    pub(crate) fn new(names: Vec<String>) -> Self {
         Self {
             project: ServiceFlags::default(),
             names,
         }
     }
 
-    /// Keeps a container name as given, and expands a service to the names of its containers.
-    pub(crate) async fn resolve(self, session: &Session, host: &dyn Host) -> Vec<Result<String>> {
+    /// Keeps a container name as given, and expands a service to its replicas.
+    pub(crate) async fn resolve(self, session: &Session) -> Result<Selection<'_>> {
+        let host = session.host().await?;
         let flags = self.project.into_project_flags(session);
-        let project = LazyCell::new(|| flags.load_or_name(&[]));
-        let mut resolved = Vec::new();
-        for name in self.names {
-            match find(session, host, &name, || project.clone()).await {
-                Err(error) => resolved.push(Err(error)),
-                // The daemon does not know the `container_name` of a task.
-                Ok(Target::Container(task))
-                    if task.labels.contains_key(STACK)
-                        && host.inspect_container(&name).await.is_err() =>
-                {
-                    resolved.push(Ok(task.id));
-                }
-                Ok(Target::Container(_)) => resolved.push(Ok(name)),
-                Ok(Target::Service(replicas)) => {
-                    resolved.extend(replicas.into_iter().map(|replica| Ok(replica.name)));
+        let mut found = Vec::new();
+        {
+            let project = LazyCell::new(|| flags.load_or_name(&[]));
+            for name in &self.names {
+                match find_all(session, &*host, name, || project.clone()).await {
+                    Ok(all) => found.extend(all.into_iter().map(Ok)),
+                    Err(error) => found.push(Err(error)),
                 }
             }
         }
-        resolved
-    }
-
-    /// Runs `action` on each container and prints its name. A container already in the target state is not an
-    /// error.
-    pub(crate) async fn for_each(
-        self,
-        session: &Session,
-        order: Order,
-        action: impl AsyncFn(&dyn Host, &str) -> Result<()>,
-    ) -> Outcome {
-        let (host, action) = (&*session.host().await?, &action);
-        let run = |name: String| async move {
-            match action(host, &name).await {
-                Err(error) if error.kind() != Kind::Unchanged => Err(error),
-                _ => Ok(name),
-            }
-        };
-        let names = self.resolve(session, host).await;
-        if order == Order::Concurrent {
-            return for_each_found(names, run).await;
-        }
-        let mut results = Vec::new();
-        for name in names {
-            results.push(match name {
-                Ok(name) => run(name).await,
-                Err(error) => Err(error),
-            });
-        }
-        report(results)
+        Ok(Selection::new(session, flags, found))
     }
 }

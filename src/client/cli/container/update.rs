@@ -8,7 +8,8 @@ use orc_notation::flags::limits;
 use orc_terminal::out;
 
 use crate::container::limit_flags::LimitFlags;
-use crate::container::targets::{Order, Targets};
+use crate::container::selection::Order;
+use crate::container::targets::Targets;
 use crate::session::Session;
 
 /// Update the resource limits and restart policy of containers
@@ -30,8 +31,9 @@ impl Update {
     /// Prints the container names. Settings without a flag are left unchanged.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let update = &self.to_update()?;
-        self.targets
-            .for_each(session, Order::Concurrent, async |host, name| {
+        let selection = self.targets.resolve(session).await?;
+        selection
+            .for_each(Order::Concurrent, async |host, name| {
                 out::warnings(&host.update_container(name, update).await?);
                 Ok(())
             })
