@@ -11,7 +11,7 @@ pub(super) const USER_SHELL: &[&str] = &["unshare", "--mount", LOGIN_SCRIPT];
 const BARE_USER_SHELL: &[&str] = &["unshare", "--mount", LOGIN_SCRIPT, "bare"];
 const ESCAPES: &str = include_str!("isolation/escapes.txt");
 
-fn replay(test: &str, shell: &[&str], texts: &[&str]) {
+pub(super) fn replay(test: &str, shell: &[&str], texts: &[&str]) {
     replay_in(&Lab::new(test), shell, texts);
 }
 

@@ -14,13 +14,14 @@ use crate::apply::command::Apply;
 use crate::apply::delete::Delete;
 use crate::build::options;
 use crate::client_flags::ClientFlags;
-use crate::completion::{Completion, Man};
-use crate::compose::command::{Compose, ShortDown, ShortPlan, ShortUp};
+use crate::completion::script::Completion;
+use crate::compose::command::{Compose, ShortDown, ShortPlan, ShortRollback, ShortUp};
 use crate::container::{commit, cp, exec, lifecycle, logs, ps, run, start, stats, status, update};
 use crate::context::Contexts;
 use crate::endpoint::{DaemonEndpoint, LocalDaemon};
 use crate::image::{images, login, registry, transfer};
 use crate::kube::command::Kube;
+use crate::man::Man;
 use crate::plugins;
 use crate::service::command::Service;
 use crate::session::Session;
@@ -28,7 +29,7 @@ use crate::stacks::command::Stack;
 use crate::swarm::secrets_configs::SecretOrConfigCommand;
 use crate::swarm::{self, nodes, why};
 use crate::system::{self, doctor, metering, ui};
-use crate::{context_group, groups, help, inspect, networks, routes, usage, volumes};
+use crate::{completion, context_group, groups, help, inspect, networks, routes, usage, volumes};
 
 /// A container engine with built-in Compose, Swarm and Kubernetes
 #[derive(Debug, Parser)]
@@ -61,6 +62,8 @@ enum Command {
     Down(Box<ShortDown>),
     /// Show what `up` would change, and why (`compose plan`)
     Plan(Box<ShortPlan>),
+    /// Roll back to a previous revision (`compose rollback`)
+    Rollback(Box<ShortRollback>),
     /// Manage multi-container applications with Compose
     Compose(Box<Compose>),
     /// Deploy Compose projects from Git repositories
@@ -233,6 +236,13 @@ pub fn tree(local: &dyn LocalDaemon) -> clap::Command {
 
 /// Runs the command line and exits the process.
 pub fn main(args: &[OsString], local: &'static dyn LocalDaemon) -> ! {
+    if completion::answer(
+        args,
+        || tree(local),
+        |matches| endpoint(args, matches, local),
+    ) {
+        out::exit(0);
+    }
     terminal::enable_escapes();
     let outcome = match parse_fast_path(args) {
         Some(matches) => dispatch(args, matches, local),
@@ -274,6 +284,10 @@ fn parse_and_run(args: &[OsString], local: &'static dyn LocalDaemon) -> Outcome 
                 return block_on(plugins::run(&endpoint, &plugin, args));
             }
         }
+    }
+    if args.len() == 1 && !is_docker(args) {
+        out::bytes(help::short(&tree(local)).as_bytes());
+        return Ok(0);
     }
     let command = || help::with_grouped_help(tree(local));
     usage::parse(&command, args, is_docker(args))
@@ -371,6 +385,7 @@ impl Command {
             Self::Up(command) => command.run(session).await,
             Self::Down(command) => command.run(session).await,
             Self::Plan(command) => command.run(session).await,
+            Self::Rollback(command) => command.run(session).await,
             Self::Compose(command) => command.run(session).await,
             Self::Source(command) => command.run(session).await,
             Self::Run(command) => command.run(session).await,
@@ -439,7 +454,7 @@ impl Command {
             Self::Version(command) => command.run(session).await,
             Self::System(command) => command.run(session).await,
             Self::Context(command) => command.run(endpoint).await,
-            Self::Completion(command) => command.run(tree(endpoint.local)),
+            Self::Completion(command) => command.run(endpoint.client.as_docker),
             Self::Man(command) => command.run(tree(endpoint.local)),
         }
     }

@@ -1,7 +1,7 @@
 //! The global flags and environment variables that select the daemon.
 
 use std::fmt::Debug;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use clap::{ArgMatches, Args, Command};
@@ -117,6 +117,12 @@ pub trait LocalDaemon: Debug + Sync {
     /// Connects if the daemon is running.
     async fn connect_if_running(&self, endpoint: &DaemonEndpoint) -> Result<Option<Client>>;
 
+    /// Whether no daemon is behind `socket`, as far as that can be told without a connection, which would make
+    /// systemd start one.
+    fn is_stopped(&self, _: &DaemonEndpoint, _socket: &Path) -> bool {
+        false
+    }
+
     /// Starts the daemon, or explains how to set one up.
     async fn start(&self, endpoint: &DaemonEndpoint) -> Result<Client>;
 
@@ -178,8 +184,6 @@ impl DaemonEndpoint {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     #[test]

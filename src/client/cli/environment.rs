@@ -14,7 +14,7 @@ use crate::endpoint::DaemonEndpoint;
 use crate::project::ProjectFlags;
 
 /// The values of an argument, at any level below the root.
-fn values<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> Vec<T> {
+pub(crate) fn values<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> Vec<T> {
     let Some((_, inner)) = matches.subcommand() else {
         return Vec::new();
     };
@@ -24,11 +24,11 @@ fn values<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> V
     }
 }
 
-/// Finds the Compose files as the command will.
-fn load_options(endpoint: &DaemonEndpoint, matches: &ArgMatches) -> Result<LoadOptions> {
+/// The flags with which the command will find its Compose files.
+pub(crate) fn project_flags(endpoint: &DaemonEndpoint, matches: &ArgMatches) -> ProjectFlags {
     let mut flags = ProjectFlags::for_daemon(endpoint);
     match matches.subcommand_name() {
-        Some("compose" | "up" | "down" | "plan" | "backup") => {
+        Some("compose" | "up" | "down" | "plan" | "rollback" | "backup") => {
             flags.file = values(matches, "file");
             flags.env_file = values(matches, "env_file");
             flags.project_directory = values(matches, "project_directory").pop();
@@ -37,6 +37,11 @@ fn load_options(endpoint: &DaemonEndpoint, matches: &ArgMatches) -> Result<LoadO
         _ => flags.file = values(matches, "compose_file"),
     }
     flags.project_name = values(matches, "project_name").pop();
+    flags
+}
+
+fn load_options(endpoint: &DaemonEndpoint, matches: &ArgMatches) -> Result<LoadOptions> {
+    let mut flags = project_flags(endpoint, matches);
     flags.remotes = Some(Arc::new(Fetcher::new(endpoint.clone(), |_| None)));
     flags.base_load_options(&[])
 }
@@ -171,6 +176,7 @@ mod tests {
                 "up",
                 "down",
                 "plan",
+                "rollback",
                 "backup",
                 "source",
                 "network trace",

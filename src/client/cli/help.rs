@@ -1,8 +1,27 @@
-//! `orc --help`: lists the commands under headings, which clap does not support for subcommands.
+//! `orc` and `orc --help`: list the commands under headings, which clap does not support for subcommands.
+
+type Groups = &'static [(&'static str, &'static [&'static str])];
+
+/// The commands that `orc` alone lists.
+const SHORT_GROUPS: Groups = &[
+    (
+        "Daily commands",
+        &[
+            "up", "ps", "logs", "exec", "debug", "why", "restart", "plan", "rollback", "down",
+        ],
+    ),
+    (
+        "Also useful",
+        &["run", "build", "compose", "ui", "doctor", "completion"],
+    ),
+];
 
 /// Every command, by help heading.
-const GROUPS: &[(&str, &[&str])] = &[
-    ("Compose", &["up", "down", "plan", "compose", "source"]),
+const GROUPS: Groups = &[
+    (
+        "Compose",
+        &["up", "down", "plan", "rollback", "compose", "source"],
+    ),
     (
         "Containers",
         &[
@@ -40,27 +59,25 @@ const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     ("Registries", &["login", "logout", "registry"]),
+    ("Networking", &["network", "route"]),
+    ("Data", &["volume", "backup"]),
     (
-        "Networks and volumes",
-        &["backup", "network", "route", "volume"],
+        "Monitoring and troubleshooting",
+        &[
+            "why", "inspect", "events", "usage", "doctor", "alerts", "ui",
+        ],
     ),
     (
         "Cluster",
         &[
-            "swarm", "node", "service", "stack", "secret", "config", "apply", "delete", "why",
-            "kube", "lab",
+            "swarm", "node", "service", "stack", "secret", "config", "apply", "delete", "kube",
+            "lab",
         ],
     ),
     (
         "System",
         &[
-            "ui",
-            "inspect",
-            "events",
-            "usage",
             "info",
-            "doctor",
-            "alerts",
             "version",
             "system",
             "context",
@@ -74,7 +91,7 @@ const EXAMPLES: &str = "\
 Examples:
   orc up -d --wait                   start the project in this directory
   orc logs -f web                    follow the logs of service `web`
-  orc exec web sh                    open a shell in service `web`
+  orc exec web                       open a shell in service `web`
   orc run --rm -it busybox sh        open a shell in a new container
 ";
 
@@ -89,20 +106,34 @@ pub(crate) fn command<C: clap::CommandFactory>() -> clap::Command {
     with_grouped_help(C::command())
 }
 
-fn render_help(command: &clap::Command) -> String {
-    let mut text = String::from(
-        "A container engine with built-in Compose, Swarm and Kubernetes.\n\nUsage: orc [FLAGS] COMMAND\n",
-    );
+/// The help of `orc` without arguments.
+pub(crate) fn short(command: &clap::Command) -> String {
+    format!(
+        "Usage: orc COMMAND\n{}\n{EXAMPLES}\n`orc --help` lists all commands, and `orc COMMAND --help` explains one.\n",
+        list(command, SHORT_GROUPS)
+    )
+}
+
+fn list(command: &clap::Command, groups: Groups) -> String {
+    let mut text = String::new();
     let about = |name: &str| {
         let subcommand = command
             .find_subcommand(name)
             .filter(|subcommand| !subcommand.is_hide_set())?;
         Some(format!("  {name:<11} {}\n", subcommand.get_about()?))
     };
-    for (title, names) in GROUPS {
+    for (title, names) in groups {
         text.push_str(&format!("\n{title}:\n"));
         text.extend(names.iter().copied().filter_map(about));
     }
+    text
+}
+
+fn render_help(command: &clap::Command) -> String {
+    let mut text = String::from(
+        "A container engine with built-in Compose, Swarm and Kubernetes.\n\nUsage: orc [FLAGS] COMMAND\n",
+    );
+    text.push_str(&list(command, GROUPS));
     text.push_str("\nFlags:\n");
     for flag in command
         .get_arguments()
@@ -179,7 +210,7 @@ mod tests {
 
     #[test]
     fn the_overview_fits_80_columns() {
-        for line in render_help(&Cli::command()).lines() {
+        for line in (render_help(&Cli::command()) + &short(&Cli::command())).lines() {
             assert!(line.chars().count() <= 80, "{line}");
         }
     }

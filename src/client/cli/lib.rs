@@ -34,6 +34,7 @@ mod help;
 mod image;
 mod inspect;
 mod kube;
+mod man;
 mod network_trace;
 mod networks;
 mod plugins;

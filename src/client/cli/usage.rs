@@ -36,7 +36,7 @@ pub(crate) fn parse(
             error::print(&orc_base::Error::invalid(line));
             let compose = path
                 .iter()
-                .any(|word| matches!(word.as_str(), "compose" | "up" | "down"));
+                .any(|word| matches!(word.as_str(), "compose" | "up" | "down" | "rollback"));
             let is_flag = matches!(
                 error.get(ContextKind::InvalidArg),
                 Some(ContextValue::String(argument)) if argument.starts_with('-')
@@ -358,11 +358,7 @@ mod tests {
             "up --context prod",
             "unexpected argument `--context` found; put it before the command; see `orc up --help`",
         );
-        for (word, meant) in [
-            ("scale", "scale"),
-            ("deploy", "up"),
-            ("rollback", "rollback"),
-        ] {
+        for (word, meant) in [("scale", "scale"), ("deploy", "up")] {
             check(
                 word,
                 &format!(
@@ -403,6 +399,7 @@ mod tests {
             "up -f a.yaml -p x --dry-run",
             "compose -f a -f b --profile x up -d",
             "compose up --dry-run",
+            "rollback -p x --wait 3",
             "plan --json --scale web=2 web",
             "compose -p x plan --format json --force-recreate",
             "compose exec -T web ls -la",

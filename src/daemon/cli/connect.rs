@@ -66,6 +66,20 @@ pub(super) async fn connect_if_running(settings: &Settings) -> Result<Option<Cli
         })
 }
 
+/// A running daemon holds the lock beside its socket. A socket elsewhere that has no lock may be forwarded or mounted.
+pub(super) fn is_stopped(settings: &Settings, socket: &Path) -> bool {
+    let Ok(socket) = socket.canonicalize() else {
+        return true;
+    };
+    let dirs = Dirs::new("", socket.parent().unwrap_or(&socket));
+    let is_own = settings
+        .dirs()
+        .is_ok_and(|own| own.run().canonicalize().is_ok_and(|run| run == dirs.run()));
+    socket == dirs.socket()
+        && (is_own || dirs.lock().exists())
+        && matches!(orc_membership::lock::holder(&dirs.lock()), Ok(None))
+}
+
 /// The suggested restart assigns the socket to the group if that was created after the daemon started.
 fn permission_error(socket: &Path) -> Error {
     Error::denied(format!(

@@ -71,6 +71,10 @@ impl LocalDaemon for Builtin {
         connect::connect_if_running(&Settings(endpoint.clone())).await
     }
 
+    fn is_stopped(&self, endpoint: &DaemonEndpoint, socket: &std::path::Path) -> bool {
+        connect::is_stopped(&Settings(endpoint.clone()), socket)
+    }
+
     async fn start(&self, endpoint: &DaemonEndpoint) -> Result<Client> {
         connect::start(&Settings(endpoint.clone())).await
     }

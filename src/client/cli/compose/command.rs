@@ -250,3 +250,19 @@ impl ShortPlan {
         self.plan.run(session, self.project).await
     }
 }
+
+/// `orc rollback`: shorthand for `orc compose rollback`; accepts the flags of both `compose` and `rollback`.
+#[derive(Debug, Args)]
+pub(crate) struct ShortRollback {
+    #[command(flatten)]
+    project: ProjectFlags,
+    #[command(flatten)]
+    rollback: rollback::Rollback,
+}
+
+impl ShortRollback {
+    pub(crate) async fn run(mut self, session: &Session) -> Outcome {
+        self.project.prepare(session)?;
+        self.rollback.run(session, self.project).await
+    }
+}

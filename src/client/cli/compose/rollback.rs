@@ -16,9 +16,9 @@ use crate::session::Session;
 /// Roll back to the services, images, sent files and secrets of a previous revision
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc compose rollback             roll back to the previous good revision; repeat it to go further back\n  \
-    orc compose rollback 3           roll back to revision 3 of `orc compose history`\n  \
-    orc compose --dry-run rollback   show what a rollback would do\n\n\
+    orc rollback             roll back to the previous good revision; repeat it to go further back\n  \
+    orc rollback 3           roll back to revision 3 of `orc compose history`\n  \
+    orc rollback --dry-run   show what a rollback would do\n\n\
     The project's files are not modified, so the next `up` applies them again. Services follow\n\
     `deploy.rollback_config`. Data and the access rules of routes are not rolled back.")]
 pub(crate) struct Rollback {
