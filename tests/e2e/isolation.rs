@@ -107,6 +107,19 @@ fn rootless() {
 }
 
 #[test]
+fn old_code_is_named_rootless() {
+    let texts = [
+        "$ cd; TARGET=host",
+        include_str!("project/prelude.txt"),
+        include_str!("project/old_code.txt"),
+        include_str!("project/old_code.host.txt"),
+        "$ project watched/shop",
+        include_str!("project/watch_edits.txt"),
+    ];
+    replay("old-code-rootless", USER_SHELL, &texts);
+}
+
+#[test]
 fn rootless_alongside_root_daemon() {
     let lab = Lab::new("shared");
     lab.script("orc swarm init --advertise-addr 127.0.0.1");

@@ -262,6 +262,8 @@ transcripts! {
     images: host, cluster;
     remote_files: cluster;
     rebuild: host;
+    old_code: host, cluster;
+    watch_edits: host, cluster;
     docker_names: host, cluster;
     service_names: host, cluster;
     unreadable_image: host;

@@ -10,6 +10,7 @@ use orc_base::{Error, Kind, Result};
 use orc_commands::input;
 use orc_compose::converge;
 use orc_compose::job::request::Change;
+use orc_compose::load::consulted::Consulted;
 use orc_compose::load::files::MAX_FILE_BYTES;
 use orc_compose::load::remote::RemoteFetcher;
 use orc_compose::load::{self, LoadOptions, Loaded};
@@ -141,6 +142,9 @@ pub(crate) struct ProjectFlags {
     /// Fetches remote Compose files.
     #[arg(skip)]
     pub(crate) remotes: Option<Arc<dyn RemoteFetcher>>,
+    /// The files that the loads have used.
+    #[arg(skip)]
+    pub(crate) consulted: Arc<Consulted>,
 }
 
 /// Selects the project when a service name is given instead of a container name. These commands use `-f`
@@ -203,6 +207,7 @@ impl ProjectFlags {
             working_dir: input::current_dir()?,
             services: services.to_vec(),
             remotes: self.remotes.clone(),
+            consulted: Some(self.consulted.clone()),
             compatibility: self.compatibility,
             defer_checks: true,
             stack_syntax: self.stack_syntax,

@@ -6,6 +6,7 @@
 pub(crate) mod assemble;
 pub(crate) mod budget;
 pub(crate) mod canonical;
+pub mod consulted;
 pub(crate) mod context;
 pub(crate) mod decryption;
 pub(crate) mod diagnostics;
@@ -116,6 +117,8 @@ pub struct LoadOptions {
     pub was_deployed: bool,
     /// Fetches remote Compose files. If `None`, they are rejected.
     pub remotes: Option<Arc<dyn RemoteFetcher>>,
+    /// Records the files that [`load`] uses.
+    pub consulted: Option<Arc<consulted::Consulted>>,
     /// `--compatibility`: use `_` as the separator in container and image names, like docker-compose v1.
     pub compatibility: bool,
     /// Finds the copy that a linked Git worktree runs. If `None`, the project is loaded as it is written.
@@ -132,7 +135,10 @@ pub struct Loaded {
 /// Loads and validates a project. The returned error lists every problem found, each with its location
 /// (`compose.yaml:12:7: services.web: …`) and source line.
 pub fn load(options: &LoadOptions) -> Result<Loaded> {
-    load_from(options, &LocalFiles)
+    match &options.consulted {
+        Some(files) => load_from(options, &**files),
+        None => load_from(options, &LocalFiles),
+    }
 }
 
 /// Like [`load`], but reads through `files`.

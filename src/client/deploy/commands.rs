@@ -1,5 +1,7 @@
 //! The commands that do more on the client than submit one change.
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use orc_base::Result;
 use orc_commands::exit::{Failure, INTERRUPTED, OK, Outcome, exit_code, or_interrupted};
 use orc_compose::job::notice::{Notice, Report};
@@ -7,7 +9,7 @@ use orc_compose::job::reply::{Deployment, Reply};
 use orc_compose::job::request::{Change, Command, Query, Replay};
 use orc_compose::one_off::RunOptions;
 use orc_compose::plan::handover::whole_project;
-use orc_compose::plan::{self, Goal, Plan, Up};
+use orc_compose::plan::{self, Goal, Up};
 use orc_compose::record::Location;
 use orc_compose::stack::platforms::BuildPlatforms;
 use orc_docker_api::sources::{Action, Request};
@@ -16,22 +18,21 @@ use orc_terminal::out;
 use orc_terminal::prefix::Prefixes;
 use orc_terminal::progress::Mode;
 
-use crate::attach::follow::ServiceSelection;
+use crate::attach::follow::{Selector, ServiceSelection};
 use crate::attach::foreground::{self, Exit, Foreground};
 use crate::containers::one_off;
 use crate::context::ProjectContext;
 use crate::scoped::check::require_socket;
 use crate::source::control;
-use crate::submit::{Terminal, screen, unexpected_reply};
+use crate::submit::{ClientPlan, Terminal, screen, unexpected_reply};
 use crate::watch::backend::RebuildOptions;
-use crate::watch::cluster::ClusterBackend;
-use crate::watch::host::HostBackend;
-use crate::watch::runner::{Runner, Watch};
+use crate::watch::reload::{Loader, Watched};
+use crate::watch::runner::Watch;
 use crate::watch::switch::WatchSwitch;
-use crate::{attach, options, select, stack};
+use crate::{attach, old_code, options, select, stack};
 
 /// The settings of an attached `up`.
-pub struct AttachOptions {
+pub struct AttachOptions<'a> {
     /// Log formatting and stop conditions.
     pub options: foreground::Options,
     /// The services whose logs are shown.
@@ -40,19 +41,25 @@ pub struct AttachOptions {
     pub watch: Option<Watch>,
     /// How watch rebuilds images.
     pub rebuilds: RebuildOptions,
+    /// Loads the project once it has been edited.
+    pub loader: &'a dyn Loader,
+    /// Gives the `services` of an edited project.
+    pub select: Selector<'a>,
 }
 
 /// `up` in the foreground.
 pub async fn up_attached(
     context: &ProjectContext<'_>,
     up: Up,
-    attachment: AttachOptions,
+    attachment: AttachOptions<'_>,
 ) -> Outcome {
     let AttachOptions {
         options,
         services,
         mut watch,
         rebuilds,
+        loader,
+        select,
     } = attachment;
     if let Some(watch) = &mut watch {
         watch.add_uploaded_files(context, &up).await?;
@@ -64,21 +71,18 @@ pub async fn up_attached(
     let reply = locked
         .submit_interruptible(Change::Apply(up.clone(), Command::Attached { aborts }))
         .await?;
+    let watched = Watched::new(context, loader, up, rebuilds);
     if let Reply::Created {
         up: start,
         starts,
         since,
     } = reply
     {
-        let mut switch = WatchSwitch::new(
-            context,
-            &up.services,
-            HostBackend::new(context, up.clone(), rebuilds),
-        );
+        let mut switch = WatchSwitch::new(&watched);
         if let Some(watch) = watch {
             switch.enable_with(watch);
         }
-        let foreground = Foreground::new(context, switch, options)?;
+        let foreground = Foreground::new(context, switch, select, options)?;
         return match foreground
             .run(locked, *start, (&starts, since), services)
             .await?
@@ -89,8 +93,7 @@ pub async fn up_attached(
     }
     drop(locked);
     out::note("Services keep running after you detach; remove them with `orc down`");
-    let logs = async {
-        let shown = Vec::from_iter(services.shown.into_iter().flatten());
+    let show = async |shown: Vec<String>| {
         if shown.is_empty() {
             return Ok(());
         }
@@ -99,25 +102,36 @@ pub async fn up_attached(
             options.no_log_prefix,
             options.timestamps,
         );
-        logs(
-            context,
-            &shown,
-            None,
-            &LogOptions {
-                follow: true,
-                ..LogOptions::default()
-            },
-            prefixes,
-        )
-        .await
+        let follow = LogOptions {
+            follow: true,
+            ..LogOptions::default()
+        };
+        logs(context, &shown, None, &follow, prefixes).await
     };
-    let watches = async {
-        let Some(watch) = watch else { return Ok(()) };
-        follow_files(context, up, watch, rebuilds).await
+    let mut shown = services.shown.unwrap_or_default();
+    let first = Vec::from_iter(shown.iter().cloned());
+    let Some(watch) = watch else {
+        return or_interrupted(async { Ok(show(first).await.map(|()| OK)?) }).await;
+    };
+    let logs = async {
+        let mut versions = watched.versions.subscribe();
+        let mut streams = FuturesUnordered::from_iter([show(first)]);
+        loop {
+            tokio::select! {
+                Some(ended) = streams.next() => if let Err(error) = ended { return error },
+                _ = versions.changed() => {
+                    let all = select(&watched.project()).ok().and_then(|all| all.shown);
+                    let new = all.into_iter().flatten().filter(|name| shown.insert(name.clone()));
+                    streams.push(show(new.collect()));
+                }
+            }
+        }
     };
     or_interrupted(async {
-        tokio::try_join!(logs, watches)?;
-        Ok(OK)
+        Err(Failure::from(tokio::select! {
+            error = logs => error,
+            error = watched.follow(watch) => error,
+        }))
     })
     .await
 }
@@ -143,39 +157,18 @@ pub async fn watch(
     no_up: bool,
     mut watch: Watch,
     rebuilds: RebuildOptions,
+    loader: &dyn Loader,
 ) -> Outcome {
     require_socket(context.connection, "`watch`")?;
     watch.add_uploaded_files(context, &up).await?;
+    if !no_up {
+        out::warnings(&old_code::kept_images(context, &up).await);
+    }
     context
         .submit_interruptible(Change::Apply(up.clone(), Command::Watch { no_up }))
         .await?;
-    or_interrupted(async {
-        Ok(follow_files(context, up, watch, rebuilds)
-            .await
-            .map(|()| OK)?)
-    })
-    .await
-}
-
-/// Applies file changes to the running project. Returns only after an error.
-async fn follow_files(
-    context: &ProjectContext<'_>,
-    up: Up,
-    watch: Watch,
-    rebuilds: RebuildOptions,
-) -> Result<()> {
-    match context.location {
-        Location::Host => {
-            match Runner::new(context, HostBackend::new(context, up, rebuilds), watch)
-                .run()
-                .await? {}
-        }
-        Location::Cluster => {
-            match Runner::new(context, ClusterBackend::new(context, up, rebuilds), watch)
-                .run()
-                .await? {}
-        }
-    }
+    let watched = Watched::new(context, loader, up, rebuilds);
+    or_interrupted(async { Err(watched.follow(watch).await.into()) }).await
 }
 
 /// `run`: starts the service's dependencies, and then a one-off container.
@@ -256,7 +249,7 @@ pub async fn change_recorded_state(context: &ProjectContext<'_>, change: Change)
 }
 
 /// Plans `pull` or `build`, and prints the warnings. A project on the cluster is built for its nodes.
-pub async fn plan_images(context: &ProjectContext<'_>, goal: &Goal) -> Result<Plan> {
+pub async fn plan_images<'a>(context: &ProjectContext<'a>, goal: &Goal) -> Result<ClientPlan<'a>> {
     let mut platforms = BuildPlatforms::default();
     if matches!(goal, Goal::Build(_))
         && let Ok(located) = select::locate(context.connection, context.project, None).await
@@ -279,5 +272,5 @@ pub async fn plan_images(context: &ProjectContext<'_>, goal: &Goal) -> Result<Pl
             .for_each(|notice| Terminal.notice(notice));
     }
     out::warnings(&plan.warnings);
-    Ok(plan)
+    Ok(ClientPlan(context.project, plan))
 }

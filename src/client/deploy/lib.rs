@@ -10,6 +10,7 @@
 
 pub mod attach;
 pub mod backup;
+mod built;
 pub mod commands;
 pub mod connection;
 pub mod containers;
@@ -18,6 +19,7 @@ pub mod from_docker;
 pub mod group;
 pub mod images;
 pub mod kubernetes;
+pub mod old_code;
 pub mod options;
 pub mod programs;
 pub mod protection;

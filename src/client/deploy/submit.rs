@@ -1,6 +1,6 @@
 //! Submits a change to the daemon, shows its job's events, and does what the job needs from the client.
 
-mod digests;
+pub(crate) mod digests;
 mod dry_run;
 pub mod gather;
 mod needs;
@@ -24,7 +24,7 @@ use crate::context::{ProjectContext, Turn};
 use crate::submit::needs::Supplier;
 use crate::submit::screen::Screen;
 
-pub use needs::run_client_steps;
+pub use needs::{ClientPlan, run_client_steps};
 pub use screen::Terminal;
 
 /// A change on its way through the daemon.

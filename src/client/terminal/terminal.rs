@@ -9,6 +9,7 @@ mod unix;
 mod windows;
 
 use std::io::{BufRead, IsTerminal, Read, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use orc_base::{Context, Result};
 use orc_host::stream::TerminalSize;
@@ -89,8 +90,15 @@ fn change_mode(apply: fn(Settings) -> std::io::Result<()>) -> Result<()> {
     Ok(apply(system::settings()?)?)
 }
 
+static IS_UNATTENDED: AtomicBool = AtomicBool::new(false);
+
+/// From now on, whatever needs a confirmation behaves as it does without a terminal.
+pub fn stop_prompting() {
+    IS_UNATTENDED.store(true, Ordering::Relaxed);
+}
+
 pub fn stdin_is_terminal() -> bool {
-    std::io::stdin().is_terminal()
+    !IS_UNATTENDED.load(Ordering::Relaxed) && std::io::stdin().is_terminal()
 }
 
 pub fn stdout_is_terminal() -> bool {

@@ -2,12 +2,15 @@
 //!
 //! For scripts, the exit code shows whether changes are pending, and `--format json` prints a single object.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, ValueEnum};
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::job::reply::Reply;
 use orc_compose::job::request::{Change, Query};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Up};
+use orc_deploy::old_code;
 use orc_terminal::{escape, out};
 use serde_json::json;
 
@@ -85,6 +88,7 @@ impl Plan {
         orc_deploy::worktree::owner::confirm_takeover(&context).await?;
         let copies_images = context.copy_group_images(&options).await?;
         context.yes = self.converge.yes;
+        let old_images = old_code::kept_images(&context, &options).await;
         let Reply::Planned {
             outline: mut plan,
             changed_keys,
@@ -94,6 +98,10 @@ impl Plan {
         else {
             return Err(orc_deploy::submit::unexpected_reply().into());
         };
+        plan.warnings.extend(old_images);
+        let changed = BTreeSet::from_iter(plan.steps.iter().filter_map(|it| it.service.clone()));
+        let copies = old_code::copies(&context, &Vec::from_iter(changed)).await;
+        plan.warnings.extend(copies.unwrap_or_default());
         if let Some(member) = &session.member {
             plan.warnings.extend(member.repeated_schedules(&project));
             let volumes = project.volumes.keys();

@@ -425,6 +425,8 @@ impl Up {
             services: self.foreground_services(&project)?,
             watch,
             rebuilds: self.rebuild_options(),
+            loader: &super::watch::Reload(session, &flags.clone(), &self.services),
+            select: &|project| self.foreground_services(project),
         };
         let detached = self.detach || self.wait || self.no_start;
         // Compose's dry run ends where it would attach, before anything starts.
@@ -449,6 +451,7 @@ impl Up {
             let client = building_on(session, name).await;
             context.host = Arc::new(client.context(|| format!("build on context {name}"))?);
         }
+        out::warnings(&orc_deploy::old_code::kept_images(&context, &request).await);
         if let Some(address) = &self.from_docker {
             if session.member.is_some() {
                 return Err(

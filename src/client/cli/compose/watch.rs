@@ -3,11 +3,16 @@
 //! Watching starts before anything is built or started, so no change is missed. Ctrl-C stops watching and
 //! leaves the containers running.
 
+use async_trait::async_trait;
 use clap::Args;
+use orc_base::{Error, Result};
 use orc_commands::exit::{OK, Outcome};
+use orc_compose::load::consulted::Consulted;
+use orc_compose::model::Project;
 use orc_compose::plan::{Recreate, Up};
 use orc_deploy::commands;
 use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
+use orc_deploy::watch::reload::Loader;
 use orc_deploy::watch::runner::{Watch as WatchRunner, print_status, watch_rules};
 use orc_terminal::{escape, out};
 
@@ -59,8 +64,11 @@ impl Watch {
             ..Up::default()
         };
         let context = flags.open_for_change(session, &project).await?;
-        let outcome =
-            commands::watch(&context, up, self.no_up, watch, self.rebuild_options()).await;
+        let (loader, rebuilds) = (
+            Reload(session, &flags, &self.services),
+            self.rebuild_options(),
+        );
+        let outcome = commands::watch(&context, up, self.no_up, watch, rebuilds, &loader).await;
         print_status(project.as_docker, "Watch disabled");
         outcome
     }
@@ -70,5 +78,27 @@ impl Watch {
             prune: self.prune,
             quiet: self.quiet,
         }
+    }
+}
+
+/// Loads a watched project with the given services again.
+pub(super) struct Reload<'a>(pub &'a Session, pub &'a ProjectFlags, pub &'a [String]);
+
+#[async_trait(?Send)]
+impl Loader for Reload<'_> {
+    async fn load(&self) -> Result<Project> {
+        let Self(session, flags, services) = self;
+        let stdin = flags.file.iter().find(|file| file.as_os_str() == "-");
+        if let Some(path) = stdin.cloned().or(self.files().pipe()) {
+            return Err(Error::invalid(format!(
+                "`{}` is a pipe, which cannot be read again: start the command again to apply the edit",
+                path.display()
+            )));
+        }
+        flags.load_with_consent(session, services, false).await
+    }
+
+    fn files(&self) -> &Consulted {
+        &self.1.consulted
     }
 }

@@ -4,6 +4,8 @@ use clap::Args;
 use orc_base::{Context as _, Error, Kind, Result};
 use orc_commands::exit::{Failure, OK, Outcome};
 use orc_compose::load::{LoadOptions, load};
+use orc_compose::model::Project;
+use orc_compose::record::Location;
 use orc_deploy::connection::Connection;
 use orc_deploy::containers::diagnosis::{Report, explain};
 use orc_deploy::containers::related::Related;
@@ -83,6 +85,11 @@ impl Why {
                 &self.name,
             )
             .await?;
+            if let Some(loaded) = &project {
+                let old = old_code(session, &loaded.project, &report).await;
+                // The diagnosis stands without it.
+                report.findings.extend(old.unwrap_or_default());
+            }
             is_on_host = report.cluster_service.is_none()
                 && project.is_some_and(|loaded| {
                     report
@@ -141,6 +148,22 @@ impl Why {
             _ => error,
         })
     }
+}
+
+/// What the services of `report` have that is older than the files of `project`.
+async fn old_code(session: &Session, project: &Project, report: &Report) -> Result<Vec<String>> {
+    let own = report.services.iter().filter(|it| it.0 == project.name);
+    let services = Vec::from_iter(own.map(|(_, service)| service.clone()));
+    if services.is_empty() {
+        return Ok(Vec::new());
+    }
+    let location = match report.cluster_service {
+        Some(_) => Location::Cluster,
+        None => Location::Host,
+    };
+    let options = ProjectFlags::default().run_options();
+    let context = orc_deploy::select::open_at(session, options, project, location).await?;
+    orc_deploy::old_code::explain(&context, &services).await
 }
 
 /// Fails if a part of orc does not work, since the explanation may then be incomplete.

@@ -54,14 +54,7 @@ pub(crate) fn from_dockerfile(spec: &BuildSpec, architecture: &str) -> Option<Ve
     let dockerfile = Dockerfile::parse("Dockerfile", &bytes).ok()?;
     let mut images = Vec::new();
     for platform in spec.platform.as_deref().unwrap_or_default().split(',') {
-        let options = PlanOptions {
-            target: spec.target.clone(),
-            all_stages: spec.check && spec.target.is_none(),
-            args: spec.args.clone(),
-            platform: crate::image::parse_platform(platform, architecture).ok(),
-            contexts: spec.contexts.keys().cloned().collect(),
-            ..PlanOptions::new(Platform::new("linux", architecture, ""))
-        };
+        let options = plan_options(spec, architecture, platform);
         let sources = planner::required_sources(&dockerfile, &options, &Default::default()).ok()?;
         images.extend(sources.into_keys().filter_map(|source| match source {
             Source::Image { reference, .. } => Some(reference),
@@ -69,6 +62,17 @@ pub(crate) fn from_dockerfile(spec: &BuildSpec, architecture: &str) -> Option<Ve
         }));
     }
     Some(images)
+}
+
+pub(super) fn plan_options(spec: &BuildSpec, architecture: &str, platform: &str) -> PlanOptions {
+    PlanOptions {
+        target: spec.target.clone(),
+        all_stages: spec.check && spec.target.is_none(),
+        args: spec.args.clone(),
+        platform: crate::image::parse_platform(platform, architecture).ok(),
+        contexts: spec.contexts.keys().cloned().collect(),
+        ..PlanOptions::new(Platform::new("linux", architecture, ""))
+    }
 }
 
 #[cfg(test)]

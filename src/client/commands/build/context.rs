@@ -187,7 +187,7 @@ fn explicit_dockerfile(root: &Path, file: &str, directory: &Path) -> Result<Dock
 }
 
 /// Reads the ignore file next to a Dockerfile that is outside the context.
-fn ignore_file(dockerfile: &Path) -> Result<Option<String>> {
+pub(super) fn ignore_file(dockerfile: &Path) -> Result<Option<String>> {
     let mut name = dockerfile.as_os_str().to_owned();
     name.push(".dockerignore");
     match fs::read_limited(Path::new(&name), MAX_FILE_BYTES) {

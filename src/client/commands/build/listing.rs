@@ -3,7 +3,7 @@
 //! Nothing else is opened: a project often has a database's files, which the user may not read. Symlinks are
 //! resolved with the context as their root, as the builder does.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsString;
 use std::fs::Metadata;
 use std::io::ErrorKind;
@@ -29,9 +29,29 @@ pub(super) struct Listed {
 /// The entries below `root` that the patterns `paths` lead to, except those that `ignore` excludes. No patterns
 /// select everything.
 pub(super) fn list(root: &Path, ignore: &Ignore, paths: &[String]) -> Result<Listing> {
+    list_except(root, ignore, paths, None)
+}
+
+/// Like [`list`], but leaves out `skipped` and what the user may not read.
+pub(super) fn list_readable(
+    root: &Path,
+    ignore: &Ignore,
+    paths: &[String],
+    skipped: &BTreeSet<PathBuf>,
+) -> Result<Listing> {
+    list_except(root, ignore, paths, Some(skipped))
+}
+
+fn list_except(
+    root: &Path,
+    ignore: &Ignore,
+    paths: &[String],
+    skipped: Option<&BTreeSet<PathBuf>>,
+) -> Result<Listing> {
     let mut lister = Lister {
         root,
         ignore,
+        skipped,
         names: HashMap::new(),
         entries: Listing::new(),
     };
@@ -60,6 +80,8 @@ enum Part<'a> {
 struct Lister<'a> {
     root: &'a Path,
     ignore: &'a Ignore,
+    /// Set if the listing need not be complete.
+    skipped: Option<&'a BTreeSet<PathBuf>>,
     /// The contents of the directories that patterns lead through. Names are compared and not looked up, because
     /// a file system that ignores case would find an excluded file under another spelling.
     names: HashMap<PathBuf, Rc<[OsString]>>,
@@ -149,7 +171,9 @@ impl Lister<'_> {
                 let Some(metadata) = self.stat(&path)? else {
                     continue;
                 };
-                let is_included = is_match(&name) && !self.ignore.omits(&name);
+                // `stat` has already refused the files that are omitted.
+                let is_included =
+                    is_match(&name) && !(metadata.is_dir() && self.ignore.omits(&name));
                 if metadata.is_dir() {
                     pending.push((path.clone(), !is_included));
                 }
@@ -169,7 +193,9 @@ impl Lister<'_> {
         {
             self.add(parent, metadata)?;
         }
-        let is_emptied = metadata.is_file() && self.ignore.excludes(&os::to_slash(path));
+        let is_emptied = metadata.is_file()
+            && self.ignore.has_exceptions()
+            && self.ignore.excludes(&os::to_slash(path));
         self.entries.insert(
             path.to_owned(),
             Listed {
@@ -187,7 +213,11 @@ impl Lister<'_> {
                 .iter()
                 .filter_map(|path| Some(path.file_name()?.to_owned()))
                 .collect()),
-            Err(error) if error.kind() == Kind::Denied && is_searched => Ok(Vec::new()),
+            Err(error)
+                if error.kind() == Kind::Denied && (is_searched || self.skipped.is_some()) =>
+            {
+                Ok(Vec::new())
+            }
             Err(error) => Err(with_hint(error)),
         }
     }
@@ -196,7 +226,8 @@ impl Lister<'_> {
     fn stat(&self, path: &Path) -> Result<Option<Metadata>> {
         let name = os::to_slash(path);
         let is_excluded = self.ignore.omits(&name);
-        if is_excluded && !self.ignore.may_contain_included(&name) {
+        let is_skipped = self.skipped.is_some_and(|all| all.contains(path));
+        if is_skipped || is_excluded && !self.ignore.may_contain_included(&name) {
             return Ok(None);
         }
         let path = self.root.join(path);
@@ -205,6 +236,7 @@ impl Lister<'_> {
             Ok(found) => Ok((!os::is_socket(&found)).then_some(found)),
             Err(error)
                 if is_excluded
+                    || self.skipped.is_some()
                     || matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
             {
                 Ok(None)

@@ -25,7 +25,7 @@ const RACY_TICKS: Duration = Duration::from_millis(20);
 
 /// The metadata that shows whether an entry has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Stamp {
+pub(super) struct Stamp {
     is_directory: bool,
     /// `None` on Windows, where `changed` is the time of creation.
     id: Option<(u64, u64)>,
@@ -35,7 +35,7 @@ struct Stamp {
 }
 
 impl Stamp {
-    fn of(metadata: &Metadata) -> Self {
+    pub(super) fn of(metadata: &Metadata) -> Self {
         Self {
             is_directory: metadata.is_dir(),
             id: os::file_id(metadata),
@@ -46,7 +46,7 @@ impl Stamp {
     }
 
     /// Whether any change after `now` will give another stamp.
-    fn is_reliable(&self, now: Time) -> bool {
+    pub(super) fn is_reliable(&self, now: Time) -> bool {
         let is_whole = |time: Time| time == Time::from_secs(time.secs());
         let Some(modified) = self.modified.filter(|time| now.since(*time) >= RACY_WINDOW) else {
             return false;

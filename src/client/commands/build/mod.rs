@@ -3,6 +3,8 @@
 pub mod base_images;
 pub mod context;
 pub mod delegate;
+pub mod flow;
+pub mod inputs;
 mod listing;
 mod mirror;
 pub mod output;

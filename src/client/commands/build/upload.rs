@@ -217,7 +217,10 @@ fn local_cache(text: &str) -> Option<(String, PathBuf)> {
 
 /// Reads the ignore rules of a context. They may exclude the Dockerfile and its own ignore file, so both
 /// are moved into the request.
-fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Result<Ignore> {
+pub(super) fn read_ignore(
+    context: &Path,
+    dockerfile: Option<&mut DockerfileSource>,
+) -> Result<Ignore> {
     let read = |name: &str| {
         let text = || read_text(context, name, ignore::MAX_BYTES as u64);
         context.join(name).exists().then(text).transpose()

@@ -8,6 +8,7 @@ pub mod loss;
 pub mod names;
 pub mod observe;
 pub mod replicas;
+pub mod stale_mounts;
 pub mod standby;
 pub mod target;
 pub mod task_containers;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use orc_base::{Error, Kind, Result, Time};
+use orc_compose::model::Project;
 use orc_compose::state::{labels, names};
 use orc_host::Host;
 use orc_host::container::{Container, State};
@@ -49,6 +50,9 @@ pub struct ServiceSelection {
     /// The followed services whose exits are reported and waited for.
     pub awaited: Option<BTreeSet<String>>,
 }
+
+/// Selects the services of a version of the project.
+pub type Selector<'a> = &'a dyn Fn(&Project) -> Result<ServiceSelection>;
 
 /// Follows the logs and exits of a project's containers.
 pub struct LogFollower {
@@ -132,6 +136,17 @@ impl LogFollower {
             printed_lines: 0,
             pending: None,
         })
+    }
+
+    /// Also selects `more`.
+    pub(crate) fn extend(&mut self, more: ServiceSelection) {
+        for (own, more) in [
+            (&mut self.services.followed, more.followed),
+            (&mut self.services.shown, more.shown),
+            (&mut self.services.awaited, more.awaited),
+        ] {
+            *own = own.take().zip(more).map(|(own, more)| &own | &more);
+        }
     }
 
     /// The prefixes of the containers that are known so far.

@@ -20,11 +20,12 @@ use orc_terminal::prefix::Prefixes;
 use orc_terminal::progress::Mode;
 use orc_terminal::{escape, out};
 
-use crate::attach::follow::{self, Exited, LogFollower, ServiceSelection};
+use crate::attach::follow::{self, Exited, LogFollower, Selector, ServiceSelection};
 use crate::attach::menu::{self, Key, Menu};
 use crate::context::ProjectContext;
 use crate::submit::Submission;
 use crate::submit::screen::Screen;
+use crate::watch::reload::Versions;
 use crate::watch::switch::WatchSwitch;
 
 /// How long to wait for in-flight container starts before stopping the project.
@@ -111,6 +112,7 @@ pub struct Foreground<'a> {
     context: &'a ProjectContext<'a>,
     signals: Signals,
     watch: WatchSwitch<'a>,
+    select: Selector<'a>,
 }
 
 impl<'a> Foreground<'a> {
@@ -118,14 +120,15 @@ impl<'a> Foreground<'a> {
     pub fn new(
         context: &'a ProjectContext<'a>,
         watch: WatchSwitch<'a>,
+        select: Selector<'a>,
         options: Options,
     ) -> Result<Self> {
         Ok(Self {
             options,
             context,
             signals: Signals::listen()?,
-
             watch,
+            select,
         })
     }
 
@@ -247,6 +250,7 @@ impl<'a> Foreground<'a> {
         let mut start = std::pin::pin!(submission.run());
         let mut started = false;
         let mut menu = Menu::open(self.options.menu)?;
+        let mut versions = self.watch.watched.versions.subscribe();
         let reason = loop {
             if let Some(menu) = &menu {
                 menu.show(self.watch.is_enabled());
@@ -264,6 +268,13 @@ impl<'a> Foreground<'a> {
                             exited = follower.next() => exited?,
                             error = self.watch.run(), if started => {
                                 out::warning(&format!("{error}; watch is disabled"));
+                                None
+                            }
+                            Ok(()) = versions.changed() => {
+                                let Versions { applied, attempted } = versions.borrow().clone();
+                                if let Ok(more) = (self.select)(&attempted.unwrap_or(applied)) {
+                                    follower.extend(more);
+                                }
                                 None
                             }
                             () = self.signals.next() => break StopReason::Interrupted,
@@ -319,16 +330,26 @@ impl<'a> Foreground<'a> {
         if matches!(context.options.progress, Mode::Auto | Mode::Tty) {
             context.options.progress = Mode::Plain;
         }
-        tokio::select! { stopped = stop_with_logs(&context, stop, follower) => return stopped,
+        let Versions { applied, attempted } = self.watch.watched.versions.borrow().clone();
+        let projects = Vec::from_iter([applied].into_iter().chain(attempted));
+        let stopped = async {
+            for project in &projects {
+                stop_with_logs(&context.with_project(project), stop.clone(), follower).await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            stopped = stopped => return stopped,
             () = self.signals.next() => {}
         }
-        context
-            .submit(Change::Kill(Kill {
-                services,
-                ..Kill::default()
-            }))
-            .await
-            .map(drop)
+        let kill = Change::Kill(Kill {
+            services,
+            ..Kill::default()
+        });
+        for project in &projects {
+            context.with_project(project).submit(kill.clone()).await?;
+        }
+        Ok(())
     }
 
     async fn service_exit_code(&self) -> Result<Option<i32>> {

@@ -20,6 +20,8 @@ pub struct Report {
     pub findings: Vec<String>,
     /// The cluster's name for the service, if it runs there.
     pub cluster_service: Option<String>,
+    /// The Compose services that `name` stands for, each after its project.
+    pub services: BTreeSet<(String, String)>,
     pub related: Related,
 }
 
@@ -105,6 +107,7 @@ pub async fn explain(
     // Only a manager has services.
     report.findings.extend(ports.unwrap_or_default());
     report.related.has_route_findings = !services.is_empty();
+    report.services.clone_from(&services);
     for (project, service) in services {
         report.related.projects.insert(project.clone());
         let routes = orc_swarm::served_routes::project_routes(&*host, &project, &[&service])

@@ -18,7 +18,7 @@ const MAX_BYTES: u64 = 8 << 20;
 const MAX_NAMED: usize = 100;
 
 /// See [`orc_compose::job::definition::Local::digests`].
-pub(super) fn of(project: &Project) -> BTreeMap<PathBuf, FileRevision> {
+pub(crate) fn of(project: &Project) -> BTreeMap<PathBuf, FileRevision> {
     let data = writable_roots(project, [].into())
         .into_iter()
         .filter(|root| !root.is_file() || is_database(root));

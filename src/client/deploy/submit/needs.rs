@@ -26,6 +26,7 @@ use orc_host::volume::project_files::CONTENT_DIR;
 use orc_terminal::progress::TICK_INTERVAL;
 use orc_terminal::{out, prompt, terminal};
 
+use crate::built::Recorder;
 use crate::context::ProjectContext;
 use crate::from_docker::hint;
 use crate::options::{self, RunOptions};
@@ -210,7 +211,7 @@ impl<'a> Supplier<'a> {
         } else {
             BTreeMap::new()
         };
-        let plan = Plan::of_client_steps(project, &programs, steps)?;
+        let plan = ClientPlan(project, Plan::of_client_steps(project, &programs, steps)?);
         // A session's own pull adopts the image.
         let adopts = is_for_cluster && !images.is_empty() && !self.context.connection.is_scoped();
         let before = if adopts {
@@ -250,11 +251,23 @@ impl<'a> Supplier<'a> {
     }
 }
 
-/// Executes a plan of pulls, builds, providers and models with a progress display. A dry run prints it instead.
+/// A plan of pulls, builds, providers and models, after the project that defines them.
+#[derive(Clone)]
+pub struct ClientPlan<'a>(pub(crate) &'a Project, pub(crate) Plan);
+
+impl std::ops::Deref for ClientPlan<'_> {
+    type Target = Plan;
+
+    fn deref(&self) -> &Plan {
+        &self.1
+    }
+}
+
+/// Executes a plan with a progress display. A dry run prints it instead.
 pub async fn run_client_steps(
     host: &dyn Host,
     options: RunOptions,
-    mut plan: Plan,
+    ClientPlan(project, mut plan): ClientPlan<'_>,
     verb: &str,
 ) -> Result<ProviderOutputs> {
     let outline = plan.outline();
@@ -266,7 +279,8 @@ pub async fn run_client_steps(
     plan.max_parallel = Some(options.parallel);
     let display = options.display(verb).for_plan(&outline);
     display.announce(&outline);
-    let mut steps = std::pin::pin!(execute(&plan, host, None, &LocalPrograms, &display));
+    let recorder = Recorder::new(project, &plan, &display);
+    let mut steps = std::pin::pin!(execute(&plan, host, None, &LocalPrograms, &recorder));
     let mut ticker = tokio::time::interval(TICK_INTERVAL);
     let Outcome {
         result,
@@ -279,6 +293,7 @@ pub async fn run_client_steps(
         }
     };
     display.finish();
+    recorder.store(host, project).await;
     result.map(|()| provider_outputs)
 }
 

@@ -29,12 +29,14 @@ use crate::watch::patterns::Patterns;
 use crate::watch::tree::{DirectoryWatcher, Tree};
 
 /// The quiet period after which a batch is sent.
-const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
 /// The longest that continuous changes can delay a batch.
 const MAX_BATCH_DELAY: Duration = Duration::from_secs(1);
 /// The scan interval when the kernel reports no events.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_QUEUED_BATCHES: usize = 1;
+/// Also the one that waits to be queued, and the one that is being collected.
+pub(crate) const MAX_PENDING_BATCHES: usize = MAX_QUEUED_BATCHES + 2;
 /// The limit on tracked changed paths. Beyond it, everything is rescanned.
 const MAX_DIRTY: usize = 100_000;
 

@@ -11,7 +11,7 @@ use orc_dockerfile::syntax::ignore::{self, Ignore};
 
 /// Git's directory, and the temporary files that JetBrains IDEs, Emacs and Vim write while saving. The same
 /// list as docker compose's.
-const ALWAYS_IGNORED: [&str; 11] = [
+pub(crate) const ALWAYS_IGNORED: [&str; 11] = [
     "**/.git",
     "**/.idea",
     "**/*___jb_old___",

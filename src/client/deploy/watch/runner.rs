@@ -5,7 +5,6 @@
 //! of what replaced them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
@@ -24,7 +23,7 @@ use orc_terminal::{escape, out};
 
 use crate::context::ProjectContext;
 use crate::watch::backend::{Backend, Replica};
-use crate::watch::notify::{Listener, WatchEvent, listen};
+use crate::watch::notify::{DEBOUNCE_DELAY, Listener, MAX_PENDING_BATCHES, WatchEvent, listen};
 use crate::watch::patterns::warning;
 use crate::watch::send::send;
 
@@ -32,6 +31,14 @@ use crate::watch::send::send;
 pub struct Watch {
     rules: Vec<Rule>,
     listener: Listener,
+    /// The existing files of rules with `initial_sync`. `None` until the initial scan completes.
+    initial_files: Option<BTreeSet<Change>>,
+    /// The accumulated syncs of each service.
+    sent: BTreeMap<String, Sync>,
+    /// The IDs of the containers that have received all of those syncs.
+    synced_containers: BTreeSet<String>,
+    /// The rules that take over once the changes so far have been handled.
+    next: Option<(Vec<Rule>, Listener)>,
 }
 
 impl Watch {
@@ -52,11 +59,36 @@ impl Watch {
     /// Starts watching for `services` and their dependencies, or for all services. Warns about rules that
     /// match nothing.
     pub fn start(project: &Project, services: &[String]) -> Result<Self> {
-        let rules = watch_rules(project, services)?;
+        Self::with_rules(watch_rules(project, services)?)
+    }
+
+    /// Like [`Self::start`], for an edited project, which may have no rules left.
+    pub(crate) fn restart(project: &Project, services: &[String]) -> Result<Self> {
+        let selected = project.with_dependencies(&project.select(services)?);
+        let mut sections = selected
+            .iter()
+            .filter_map(|name| project.service(name)?.develop.as_ref());
+        if sections.any(|develop| !develop.watch.is_empty()) {
+            Self::start(project, services)
+        } else {
+            Self::with_rules(Vec::new())
+        }
+    }
+
+    fn with_rules(rules: Vec<Rule>) -> Result<Self> {
         Ok(Self {
             listener: listen(&rules)?,
             rules,
+            initial_files: None,
+            sent: BTreeMap::new(),
+            synced_containers: BTreeSet::new(),
+            next: None,
         })
+    }
+
+    /// Changes to the rules of `next`, and keeps what has been synced.
+    pub(crate) fn continue_with(&mut self, next: Self) {
+        self.next = Some((next.rules, next.listener));
     }
 }
 
@@ -73,29 +105,20 @@ pub fn watch_rules(project: &Project, services: &[String]) -> Result<Vec<Rule>> 
 }
 
 /// Applies file changes to a project's containers.
-pub struct Runner<S> {
+pub struct Runner<'w, S> {
     backend: S,
     host: Arc<dyn Host>,
-    watch: Watch,
-    /// The existing files of rules with `initial_sync`. `None` until the initial scan completes.
-    initial_files: Option<BTreeSet<Change>>,
-    /// The accumulated syncs of each service.
-    sent: BTreeMap<String, Sync>,
-    /// The IDs of the containers that have received all of those syncs.
-    synced_containers: BTreeSet<String>,
+    watch: &'w mut Watch,
     prefixes: Prefixes,
     as_docker: bool,
 }
 
-impl<S: Backend> Runner<S> {
-    pub fn new(context: &ProjectContext<'_>, backend: S, watch: Watch) -> Self {
+impl<'w, S: Backend> Runner<'w, S> {
+    pub fn new(context: &ProjectContext<'_>, backend: S, watch: &'w mut Watch) -> Self {
         Self {
             backend,
             host: Arc::clone(&context.host),
             watch,
-            initial_files: None,
-            sent: BTreeMap::new(),
-            synced_containers: BTreeSet::new(),
             prefixes: Prefixes::new(context.options.ansi.stdout(), false, false),
             as_docker: context.project.as_docker,
         }
@@ -105,16 +128,23 @@ impl<S: Backend> Runner<S> {
         print_status(self.as_docker, text);
     }
 
-    /// Runs until the file watcher fails or the daemon is gone, and returns that error.
-    pub async fn run(mut self) -> Result<Infallible> {
-        let mut starts = self.backend.watch_starts().await?;
+    /// Runs until `end` completes, but finishes the action in progress. Fails if the file watcher does, or the daemon is
+    /// gone.
+    pub async fn run<T>(mut self, end: impl Future<Output = T>) -> Result<T> {
+        let (mut starts, mut end) = (self.backend.watch_starts().await?, std::pin::pin!(end));
+        if let Some((rules, listener)) = self.watch.next.take() {
+            self.change_rules(rules, listener).await?;
+        } else if self.watch.initial_files.is_some() {
+            self.catch_up_all().await?;
+        }
         loop {
             tokio::select! {
+                value = &mut end => return Ok(value),
                 event = self.watch.listener.events.recv() => match event {
                     Some(event) => self.handle_event(event).await?,
                     None => return Err(Error::internal("the file watcher stopped unexpectedly")),
                 },
-                started = starts.next(), if self.initial_files.is_some() => match started {
+                started = starts.next(), if self.watch.initial_files.is_some() => match started {
                     Some(replica) => self.catch_up(&replica?).await,
                     None => {
                         return Err(Error::unavailable("the daemon closed the event stream"));
@@ -124,14 +154,40 @@ impl<S: Backend> Runner<S> {
         }
     }
 
+    /// The old listener still has what changed before the new one began, such as the rest of a Git checkout.
+    async fn change_rules(&mut self, rules: Vec<Rule>, listener: Listener) -> Result<()> {
+        for _ in 0..MAX_PENDING_BATCHES {
+            let event = tokio::time::timeout(DEBOUNCE_DELAY, self.watch.listener.events.recv());
+            let Ok(Some(event)) = event.await else { break };
+            self.handle_event(event).await?;
+        }
+        let watch = &mut *self.watch;
+        let initial = |rules: &[Rule]| {
+            let initial = rules.iter().filter(|rule| rule.initial_sync);
+            Vec::from_iter(
+                initial.map(|it| (it.to_string(), it.ignore.clone(), it.include.clone())),
+            )
+        };
+        if initial(&rules) != initial(&watch.rules) {
+            watch.synced_containers.clear();
+        }
+        (watch.rules, watch.listener, watch.initial_files) = (rules, listener, None);
+        Ok(())
+    }
+
+    async fn catch_up_all(&mut self) -> Result<()> {
+        for container in self.backend.replicas().await? {
+            self.catch_up(&container).await;
+        }
+        Ok(())
+    }
+
     async fn handle_event(&mut self, event: WatchEvent) -> Result<()> {
         match event {
             WatchEvent::Initial(all) => {
                 self.track_initial_files(&all);
                 self.print_status("Watch enabled");
-                for container in self.backend.replicas().await? {
-                    self.catch_up(&container).await;
-                }
+                self.catch_up_all().await?;
             }
             WatchEvent::Changes(changes) => {
                 self.track_initial_files(&changes);
@@ -152,7 +208,7 @@ impl<S: Backend> Runner<S> {
             let rule = self.watch.rules.get(change.rule);
             rule.is_some_and(|rule| rule.initial_sync)
         };
-        let all = self.initial_files.get_or_insert_default();
+        let all = self.watch.initial_files.get_or_insert_default();
         for change in changes.iter().filter(has_initial_sync) {
             let present = Change {
                 kind: ChangeKind::Modified,
@@ -173,12 +229,12 @@ impl<S: Backend> Runner<S> {
 
     /// Sends a new container the files that it missed.
     async fn catch_up(&mut self, container: &Replica) {
-        if !self.synced_containers.insert(container.id.clone()) {
+        if !self.watch.synced_containers.insert(container.id.clone()) {
             return;
         }
         let service = &container.service;
-        let present: Vec<Change> = self.initial_files.iter().flatten().cloned().collect();
-        let sent = self.sent.get(service).cloned().unwrap_or_default();
+        let present: Vec<Change> = self.watch.initial_files.iter().flatten().cloned().collect();
+        let sent = self.watch.sent.get(service).cloned().unwrap_or_default();
         let Some(operation) = initial_sync(&self.watch.rules, service, &present, &sent) else {
             return;
         };
@@ -201,11 +257,11 @@ impl<S: Backend> Runner<S> {
     }
 
     async fn sync(&mut self, sync: &Sync) -> Result<()> {
-        let sent = self.sent.entry(sync.service.clone()).or_default();
+        let sent = self.watch.sent.entry(sync.service.clone()).or_default();
         sent.service.clone_from(&sync.service);
         sent.merge(sync);
         let containers = self.service_replicas(&sync.service).await;
-        let containers = containers.inspect_err(|_| self.synced_containers.clear())?;
+        let containers = containers.inspect_err(|_| self.watch.synced_containers.clear())?;
         if containers.is_empty() {
             self.print_status(&format!("{} has no container yet", sync.service));
         }
@@ -223,7 +279,7 @@ impl<S: Backend> Runner<S> {
                 self.print_status(&format!("sync to {} failed: {error}", container.name));
                 if matches!(error.kind(), Kind::Unavailable | Kind::Timeout) {
                     // It catches up the next time that it is seen.
-                    self.synced_containers.remove(&container.id);
+                    self.watch.synced_containers.remove(&container.id);
                 }
             }
             Ok(()) => {}

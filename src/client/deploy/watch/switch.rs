@@ -5,29 +5,19 @@ use std::pin::Pin;
 
 use orc_base::{Error, Result};
 
-use crate::context::ProjectContext;
-use crate::watch::host::HostBackend;
-use crate::watch::runner::{Runner, Watch, print_status};
+use crate::watch::reload::Watched;
+use crate::watch::runner::{Watch, print_status};
 
 /// Watch mode of an attached `up`. Initially off.
 pub struct WatchSwitch<'a> {
-    context: &'a ProjectContext<'a>,
-    services: &'a [String],
-    backend: HostBackend<'a>,
+    pub(crate) watched: &'a Watched<'a>,
     runner_future: Option<Pin<Box<dyn Future<Output = Error> + 'a>>>,
 }
 
 impl<'a> WatchSwitch<'a> {
-    /// Watches `services` and their dependencies, or all services if it is empty.
-    pub fn new(
-        context: &'a ProjectContext<'a>,
-        services: &'a [String],
-        backend: HostBackend<'a>,
-    ) -> Self {
+    pub(crate) fn new(watched: &'a Watched<'a>) -> Self {
         Self {
-            context,
-            services,
-            backend,
+            watched,
             runner_future: None,
         }
     }
@@ -38,13 +28,7 @@ impl<'a> WatchSwitch<'a> {
 
     /// Turns watch mode on with a watch that has already started.
     pub fn enable_with(&mut self, watch: Watch) {
-        let runner = Runner::new(self.context, self.backend.clone(), watch);
-        self.runner_future = Some(Box::pin(async move {
-            match runner.run().await {
-                Err(error) => error,
-                Ok(never) => match never {},
-            }
-        }));
+        self.runner_future = Some(Box::pin(self.watched.follow(watch)));
     }
 
     pub(crate) fn toggle(&mut self) -> Result<()> {
@@ -52,15 +36,14 @@ impl<'a> WatchSwitch<'a> {
             self.disable();
             return Ok(());
         }
-        let watch = Watch::start(self.context.project, self.services)?;
-        self.enable_with(watch);
+        self.enable_with(self.watched.start()?);
         Ok(())
     }
 
     /// Cancels any action in progress.
     pub(crate) fn disable(&mut self) {
         if self.runner_future.take().is_some() {
-            print_status(self.context.project.as_docker, "Watch disabled");
+            print_status(self.watched.project().as_docker, "Watch disabled");
         }
     }
 

@@ -1,11 +1,7 @@
 //! Notices that a path of the inventory is gone, or is no longer the directory that was deployed.
 
-use orc_compose::state::observe::Observed;
-use orc_host::container::{MountKind, State};
-use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use orc_compose::job::notice::Report;
@@ -103,51 +99,4 @@ pub(crate) async fn warn_before_start(context: &ProjectContext<'_>, named: &[Str
             ));
         }
     }
-}
-
-/// The containers whose mount of a project file, or of a read-only directory, is of one that has since been replaced, as
-/// by an editor or by Git. They keep the old content for as long as they run.
-pub(crate) async fn stale_mounts(
-    context: &ProjectContext<'_>,
-    observed: &Observed,
-) -> BTreeSet<String> {
-    let project = context.project;
-    let files = project
-        .secrets
-        .values()
-        .chain(project.configs.values())
-        .filter_map(|source| source.file.as_ref());
-    let own = BTreeSet::from_iter(files.chain(&project.relative_binds).map(PathBuf::as_path));
-    let (mut states, mut stale) = (BTreeMap::new(), BTreeSet::new());
-    for container in observed.containers.iter().filter(|_| !project.as_docker) {
-        let State::Running { started_at, .. } = container.state else {
-            continue;
-        };
-        for mount in container
-            .mounts
-            .iter()
-            .filter(|mount| mount.kind == MountKind::Bind && own.contains(Path::new(&mount.source)))
-        {
-            if !states.contains_key(&mount.source) {
-                states.insert(
-                    &mount.source,
-                    inspect(context, "", mount.source.as_ref())
-                        .await
-                        .unwrap_or_default(),
-                );
-            }
-            let state = &states[&mount.source];
-            let since = match (state.kind, mount.read_only) {
-                (PathKind::File | PathKind::Directory, true) => started_at,
-                // The start may have created it.
-                (PathKind::File, false) => started_at.plus(Duration::from_secs(1)),
-                _ => continue,
-            };
-            stale.extend(
-                (i128::from(state.identity.1) > i128::from(since.nanos()))
-                    .then(|| container.name.clone()),
-            );
-        }
-    }
-    stale
 }

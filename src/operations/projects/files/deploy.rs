@@ -1,6 +1,7 @@
 //! The steps of `up`, `run`, `watch` and `down` that concern project files.
 
 use std::borrow::Cow;
+use std::path::Path;
 
 use orc_base::Result;
 use orc_compose::job::notice::Report;
@@ -8,7 +9,9 @@ use orc_compose::model::Project;
 use orc_compose::plan::{self, Goal, Up};
 use orc_compose::record::Location;
 use orc_compose::record::paths::mounted_files;
+use orc_compose::state::names::service;
 use orc_compose::state::observe::Observed;
+use orc_compose::state::stale_mounts;
 use orc_host::swarm::LocalState;
 use orc_host::volume::project_files::AttachRequest;
 
@@ -49,7 +52,19 @@ pub(crate) async fn prepare_for_host<'p>(
     warnings.extend(policy::apply(context, up, &transfer.findings)?);
     transfer.warnings.append(&mut warnings);
     if !is_one_off {
-        transfer.stale_mounts = crate::data::paths::stale_mounts(context, observed).await;
+        let inspect = async |path: &Path| crate::data::paths::inspect(context, "", path).await;
+        let stale = stale_mounts::find(context.project, &observed.containers, inspect).await;
+        let scope = up.scope(context.project)?;
+        for (container, text) in stale {
+            transfer.stale_mounts.insert(container.name.clone());
+            if scope.contains(service(container))
+                && context.revision.is_none()
+                && !up.is_restore
+                && !transfer.warnings.contains(&text)
+            {
+                transfer.warnings.push(text);
+            }
+        }
     }
     transfer.usages =
         writers::on_host(&context.with_project(&project), observed, &transfer).await?;
