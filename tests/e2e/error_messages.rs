@@ -61,7 +61,7 @@ const CASES: &[(&str, i32, &str)] = &[
     (
         "orc exec web bash",
         127,
-        "OCI runtime exec failed: exec failed: exec `bash`: executable file not found in $PATH: no such file or directory in the image",
+        "OCI runtime exec failed: exec failed: exec `bash`: executable file not found in $PATH: no such file or directory in the image\nIf the image lacks the program, `orc debug web` opens a shell with tools beside it.",
     ),
     (
         "orc run --rm --name x example/busybox:1 bash",

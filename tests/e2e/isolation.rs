@@ -9,6 +9,7 @@ const LOGIN_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/isola
 const ROOT_SHELL: &[&str] = &["bash"];
 pub(super) const USER_SHELL: &[&str] = &["unshare", "--mount", LOGIN_SCRIPT];
 const BARE_USER_SHELL: &[&str] = &["unshare", "--mount", LOGIN_SCRIPT, "bare"];
+const DEBUG: &str = include_str!("isolation/debug.txt");
 const ESCAPES: &str = include_str!("isolation/escapes.txt");
 
 pub(super) fn replay(test: &str, shell: &[&str], texts: &[&str]) {
@@ -58,6 +59,20 @@ fn worktrees_rootless() {
 #[test]
 fn user_namespaces() {
     replay("userns", ROOT_SHELL, &[include_str!("isolation/users.txt")]);
+}
+
+#[test]
+fn debug_in_a_user_namespace() {
+    replay(
+        "debug-userns",
+        ROOT_SHELL,
+        &["$ MODE='--userns auto'", DEBUG],
+    );
+}
+
+#[test]
+fn debug_rootless() {
+    replay("debug-rootless", USER_SHELL, &[DEBUG]);
 }
 
 #[test]

@@ -245,6 +245,7 @@ transcripts! {
     members: host;
     managers: cluster;
     diagnosis: host, cluster;
+    debug: host, cluster;
     values: host, cluster;
     names: host, cluster;
     drain: cluster;

@@ -74,6 +74,8 @@ enum Command {
     Run(Box<run::Run>),
     /// Run a command in a running container
     Exec(exec::Exec),
+    /// Open a shell with tools beside a container or an image
+    Debug(Box<crate::container::debug::DebugShell>),
     /// List containers
     Ps(ps::Ps),
     /// Show or search the logs of containers
@@ -390,6 +392,7 @@ impl Command {
             Self::Source(command) => command.run(session).await,
             Self::Run(command) => command.run(session).await,
             Self::Exec(command) => command.run(session).await,
+            Self::Debug(command) => command.run(session).await,
             Self::Ps(command) => command.run(session).await,
             Self::Logs(command) => command.run(session).await,
             Self::Create(command) => command.run(session).await,

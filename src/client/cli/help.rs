@@ -27,6 +27,7 @@ const GROUPS: Groups = &[
         &[
             "run",
             "exec",
+            "debug",
             "ps",
             "logs",
             "create",

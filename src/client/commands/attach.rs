@@ -129,7 +129,7 @@ pub async fn attach(
     Ok(Some(exit_code(exit.code)))
 }
 
-/// Runs `spec` in a container and returns its exit code.
+/// Runs `spec` in a container and returns its exit code. It is a silent failure if the program could not be executed.
 pub async fn exec(
     host: &dyn Host,
     name: &str,
@@ -137,37 +137,50 @@ pub async fn exec(
     detach: bool,
     keys: DetachKeys,
 ) -> Outcome {
-    let options = StdioOptions {
-        stdin: spec.stdin && !detach,
+    spec.size = spec.tty.then(terminal::size).flatten();
+    if !detach {
+        stdio::check_tty(&exec_options(&spec, keys.clone()))?;
+    }
+    let exec = host.create_exec(name, &spec).await.map_err(exec_failure)?;
+    if detach {
+        host.start_exec(&exec, true).await?;
+        return Ok(OK);
+    }
+    start_exec(host, &exec, &spec, keys).await
+}
+
+fn exec_options(spec: &ExecSpec, keys: DetachKeys) -> StdioOptions {
+    StdioOptions {
+        stdin: spec.stdin,
         stdout: true,
         stderr: true,
         tty: spec.tty,
         detach: keys,
         sig_proxy: false,
-    };
-    spec.size = spec.tty.then(terminal::size).flatten();
-    let raw_mode = match detach {
-        true => None,
-        false => stdio::enter_raw_mode(&options)?,
-    };
-    let exec = host.create_exec(name, &spec).await.map_err(exec_failure)?;
-    let streams = host.start_exec(&exec, detach).await;
-    if detach {
-        streams?;
-        return Ok(OK);
     }
-    let streams = streams.map_err(exec_failure)?;
-    let signals = stdio::handle_signals(host, name, raw_mode.is_some(), false);
+}
+
+/// Starts the exec instance that was created from `spec`, and stays attached until it exits.
+pub async fn start_exec(host: &dyn Host, exec: &str, spec: &ExecSpec, keys: DetachKeys) -> Outcome {
+    let options = exec_options(spec, keys);
+    let raw_mode = stdio::enter_raw_mode(&options)?;
+    let streams = host.start_exec(exec, false).await.map_err(exec_failure)?;
+    let signals = stdio::handle_signals(host, exec, raw_mode.is_some(), false);
     let result = stdio::relay(streams, options, signals, |size| {
-        host.resize_exec(&exec, size)
+        host.resize_exec(exec, size)
     })
     .await;
     drop(raw_mode);
     if result? == SessionEnd::Detached {
         return Ok(OK);
     }
-    let result = host.inspect_exec(&exec).await?;
-    Ok(result.exit_code.map_or(OK, exit_code))
+    let result = host.inspect_exec(exec).await?;
+    match result.exit_code.map_or(OK, exit_code) {
+        code @ (COMMAND_NOT_FOUND | NOT_EXECUTABLE) if result.pid.is_none() => {
+            Err(Failure::silent(code))
+        }
+        code => Ok(code),
+    }
 }
 
 /// Maps an exec error to Docker's exit code, which is 1 for a missing or stopped container.

@@ -1,9 +1,11 @@
 //! Finds nodes and tasks of the cluster by name, and scales services.
 
-use orc_base::{Error, Kind, Result};
+use std::cmp::Reverse;
+
+use orc_base::{Error, Id, Kind, Result};
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::swarm::{
-    LocalState, Membership, Node, STACK, ServiceMode, Services, TaskState, find,
+    LocalState, Membership, Node, STACK, ServiceMode, Services, Task, TaskState, find,
 };
 use orc_terminal::out;
 
@@ -48,16 +50,36 @@ pub async fn task_container(
     name: &str,
     replicas_only: bool,
 ) -> Result<Option<String>> {
+    select_task(membership, project, name, replicas_only, false).await
+}
+
+/// Like [`task_container`], but falls back to the latest task that has exited. `name` may also be a task's ID.
+pub async fn any_task_container(
+    membership: &dyn Membership,
+    project: Option<&str>,
+    name: &str,
+) -> Result<Option<String>> {
+    select_task(membership, project, name, false, true).await
+}
+
+async fn select_task(
+    membership: &dyn Membership,
+    project: Option<&str>,
+    name: &str,
+    replicas_only: bool,
+    in_any_state: bool,
+) -> Result<Option<String>> {
     let services = membership.services().await?;
     let all_services = match services.list_services().await {
         Err(error) if error.kind() == Kind::Unavailable => return Ok(None),
         all_services => all_services?,
     };
     let tasks = services.list_tasks().await?;
-    let started = tasks
+    let is_started = |task: &Task| matches!(task.state, TaskState::Starting | TaskState::Running);
+    let candidates = tasks
         .iter()
-        .filter(|task| matches!(task.state, TaskState::Starting | TaskState::Running));
-    let ranked = started.filter_map(|task| {
+        .filter(|task| is_started(task) || in_any_state && !task.container.is_empty());
+    let ranked = candidates.filter_map(|task| {
         let spec = &all_services
             .iter()
             .find(|service| service.id == task.service)?
@@ -74,10 +96,12 @@ pub async fn task_container(
             stack
                 .zip(key)
                 .is_some_and(|(stack, key)| name == format!("{stack}-{key}-{slot}")),
+            in_any_state && name.len() >= Id::SHORT && task.id.starts_with(name),
         ];
         let rank = matches.iter().position(|matches| *matches)?;
         Some((
             rank,
+            (!is_started(task)).then_some(Reverse(task.since)),
             task.desired == TaskState::Shutdown,
             !task.is_current,
             slot,

@@ -37,6 +37,38 @@ pub struct ExecSpec {
     pub timeout: Option<Duration>,
 }
 
+/// Where a debug session has its target's files.
+pub const DEBUG_ROOT: &str = "/target";
+
+/// A debug session: a process in a temporary container of a tools image, which has its target's files in
+/// [`DEBUG_ROOT`]. It ends when its output is dropped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DebugSpec {
+    pub target: DebugTarget,
+    /// The tools image.
+    pub image: String,
+    /// Runs as root by default. Its working directory is the target's, and both outputs are connected.
+    pub process: ExecSpec,
+}
+
+/// The subject of a debug session, by name or ID.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DebugTarget {
+    /// A container in any state. A running one also shares its processes and network.
+    Container(String),
+    Image(String),
+}
+
+impl DebugTarget {
+    pub fn container(&self) -> Option<&str> {
+        match self {
+            Self::Container(name) => Some(name),
+            Self::Image(_) => None,
+        }
+    }
+}
+
 /// What became of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exec {

@@ -27,6 +27,9 @@ const FAILURE: u8 = 3;
 pub(crate) const END: [u8; HEADER_LEN] = [4, 0, 0, 0, 0, 0, 0, 0];
 /// The parameter that asks for frames even from a terminal, and for [`END`], and the header that confirms it.
 pub(crate) const CHECKED: &str = "orc-checked";
+/// The parameter with which such a client accepts [`EMPTY`] frames while an exec has no output.
+pub(crate) const KEEP_ALIVE: &str = "orc-keep-alive";
+pub(crate) const EMPTY: [u8; HEADER_LEN] = [STDOUT, 0, 0, 0, 0, 0, 0, 0];
 
 /// Encodes `bytes` in as many frames as needed.
 pub(crate) fn frames(output: Output, bytes: &[u8]) -> Bytes {
@@ -172,6 +175,9 @@ impl Decoder for CheckedDecoder {
     type Error = Error;
 
     fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Chunk>> {
+        while buffer.starts_with(&EMPTY) {
+            buffer.advance(EMPTY.len());
+        }
         if buffer.starts_with(&END) {
             buffer.advance(END.len());
             self.is_complete = true;
@@ -236,6 +242,7 @@ mod tests {
         let whole = [
             &frames(Output::Stdout, b"out")[..],
             &frames(Output::Stderr, b"err"),
+            &EMPTY,
             &END,
         ]
         .concat();

@@ -71,6 +71,7 @@ pub(crate) struct Core {
     pub networks: Networks,
     pub volumes: Volumes,
     pub execs: Execs,
+    pub debug_sessions: crate::debug::sessions::Sessions,
     /// Notifies log followers when a log grows.
     pub log_watcher: LogWatcher,
     pub builds: RunningBuilds,

@@ -229,6 +229,7 @@ impl Engine {
             references: Default::default(),
             attached: Default::default(),
             execs: Execs::default(),
+            debug_sessions: Default::default(),
             boot_id: orc_linux::kernel::boot_id(),
             starts_at_boot: options.starts_at_boot,
             creations: Default::default(),

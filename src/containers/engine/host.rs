@@ -16,7 +16,7 @@ use orc_host::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
 };
 use orc_host::event::{Event, EventFilter, Subject};
-use orc_host::exec::{Exec, ExecSpec};
+use orc_host::exec::{DebugSpec, Exec, ExecSpec};
 use orc_host::image::build::{BuildEvent, BuildRequest};
 use orc_host::image::registry::{
     Artifact, KnownImage, Login, PulledArtifact, RemoteManifest, ServeEvent, ServeSpec,
@@ -358,8 +358,15 @@ impl orc_host::Execs for Engine {
         run_exec::create(&self.core, &handle, spec)
     }
 
+    async fn create_debug(&self, spec: &DebugSpec) -> Result<String> {
+        crate::debug::run::create(&self.core, spec)
+    }
+
     async fn start_exec(&self, exec: &str, detach: bool) -> Result<Attached> {
         let (core, exec) = (self.core.clone(), exec.to_owned());
+        if let Some(spec) = core.execs.debug_spec(&exec) {
+            return run_to_completion(crate::debug::run::start(core, exec, spec)).await;
+        }
         run_to_completion(async move { run_exec::start(&core, &exec, detach).await }).await
     }
 

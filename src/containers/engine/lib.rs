@@ -10,6 +10,7 @@ mod builder;
 mod config;
 mod container;
 mod core;
+mod debug;
 mod engine;
 #[cfg(test)]
 #[path = "../../../tests/fixtures/mod.rs"]

@@ -61,6 +61,11 @@ pub(crate) enum Step {
         lowers: Vec<PathBuf>,
         subpath: Option<String>,
     },
+    /// Build a second root with these steps, and open it.
+    OpenRoot {
+        number: usize,
+        steps: Vec<Step>,
+    },
     /// Copy files to a tmpfs.
     CopyFiles(Vec<FileCopy>),
     /// Open the FUSE files that report the container's limits.
@@ -125,6 +130,8 @@ pub(crate) enum Step {
     CreateWorkdir(PathBuf),
     Readonly(PathBuf),
     Mask(PathBuf),
+    /// Bind `/proc` and `/dev` into the second root at this path, so that chroot(1) can run its programs.
+    ShareKernelMounts(PathBuf),
     ReadonlyRoot,
     /// `pivot_root`, and detach the old root.
     PivotRoot,
@@ -203,6 +210,11 @@ pub(crate) fn plan(spec: &ContainerSpec) -> Result<Vec<Step>> {
     let clean = |paths: &[String]| paths.iter().map(|path| clean(path)).collect::<Vec<_>>();
     steps.extend(clean(&spec.readonly_paths).into_iter().map(Step::Readonly));
     steps.extend(clean(&spec.masked_paths).into_iter().map(Step::Mask));
+    for mount in &spec.mounts {
+        if let Mount::Root { target, .. } = mount {
+            steps.push(Step::ShareKernelMounts(target.into()));
+        }
+    }
     if spec.rootfs.readonly {
         steps.push(Step::ReadonlyRoot);
     }
@@ -279,7 +291,10 @@ fn plan_host_sources(mounts: &[Mount], steps: &mut Vec<Step>) {
                 namespace: namespace.clone(),
                 path: path.clone(),
             }),
-            Mount::Layers { .. } | Mount::Copy { .. } | Mount::Tmpfs { .. } => {}
+            Mount::Root { .. }
+            | Mount::Layers { .. }
+            | Mount::Copy { .. }
+            | Mount::Tmpfs { .. } => {}
         }
     }
 }
@@ -297,6 +312,17 @@ fn plan_images_and_copies(mounts: &[Mount], steps: &mut Vec<Step>) {
                 lowers: lowers.clone(),
                 subpath: subpath.clone(),
             }),
+            Mount::Root { rootfs, mounts, .. } => {
+                let mut inner = Vec::new();
+                plan_host_sources(mounts, &mut inner);
+                plan_images_and_copies(mounts, &mut inner);
+                inner.push(Step::Overlay(rootfs.clone()));
+                plan_mounts(mounts, &mut inner);
+                steps.push(Step::OpenRoot {
+                    number,
+                    steps: inner,
+                });
+            }
             Mount::Copy {
                 source,
                 uid,
@@ -371,6 +397,7 @@ fn plan_mounts(mounts: &[Mount], steps: &mut Vec<Step>) {
             Mount::Bind { .. }
             | Mount::Subpath { .. }
             | Mount::FromNamespace { .. }
+            | Mount::Root { .. }
             | Mount::Layers { .. }
             | Mount::Copy { .. } => Step::Bind { number, target },
             Mount::Tmpfs {
@@ -452,6 +479,10 @@ impl fmt::Display for Step {
                     "open {subpath} in an image of {} layers as #{number}",
                     lowers.len()
                 )
+            }
+            Self::OpenRoot { number, .. } => write!(f, "open a second root as #{number}"),
+            Self::ShareKernelMounts(root) => {
+                write!(f, "bind /proc and /dev into {}", root.display())
             }
             Self::CopyFiles(files) => {
                 f.write_str("copy files to tmpfs")?;

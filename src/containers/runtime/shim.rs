@@ -29,7 +29,7 @@ use crate::shim::state::{RunRecord, StateDir};
 use crate::shim::supervisor::Supervisor;
 use crate::shim::task::{Shared, Task};
 use crate::shim::wire::{Report, StartRequest, WireError};
-use crate::spec::{ContainerSpec, ExecSpec, HookStage, Namespace, OciRuntime};
+use crate::spec::{ContainerSpec, ExecSpec, HookStage, OciRuntime};
 use crate::sys::linux::{self, SingleThreaded};
 
 pub(crate) mod attachment;
@@ -63,8 +63,6 @@ pub(crate) fn run(single_threaded: &SingleThreaded, shared: &Shared, task: Task)
     let started =
         become_subreaper().and_then(|sigchld| match (wire::decode_request(request)?, extra) {
             (StartRequest::Start(mut spec), gate) => {
-                // As in Docker, there is no init where it would not be process 1.
-                spec.init &= spec.namespaces.pid == Namespace::New;
                 let _init = spec.init.then(|| init::install(&mut spec)).transpose()?;
                 starter.start_container(&spec, gate.map(Gate), sigchld)
             }

@@ -78,8 +78,8 @@ pub struct ContainerSpec {
     /// Allows all devices, and makes `/sys` and the cgroups writable. The caller sets capabilities, seccomp
     /// and masked paths separately.
     pub privileged: bool,
-    /// Whether a built-in init forwards signals and reaps orphans in a new PID namespace. Without `args` it runs
-    /// alone as a pause process, keeping that namespace alive until it is killed.
+    /// Whether a built-in init forwards signals and reaps orphans. Without `args` it runs alone as a pause
+    /// process, keeping a new PID namespace alive until it is killed.
     pub init: bool,
     /// A user to add to the root's `/etc/passwd` and `/etc/group`, unless they have its IDs.
     pub account: Option<Account>,
@@ -193,13 +193,22 @@ pub enum Mount {
         target: String,
         readonly: bool,
     },
-    /// A directory from another mount namespace, such as the `/dev/shm` of another container.
+    /// A file or directory from another mount namespace with its submounts, such as the `/dev/shm` of another
+    /// container.
     #[serde(rename = "Joined")]
     FromNamespace {
         /// The path of the namespace: `/proc/PID/ns/mnt`.
         namespace: PathBuf,
-        /// The absolute path of a directory in that namespace.
+        /// An absolute path in that namespace.
         path: String,
+        target: String,
+    },
+    /// A second root file system with its own mounts, and with the container's `/proc` and `/dev`. Those of
+    /// `mounts` that fail are left out with a warning: they may be the reason that it is being examined.
+    Root {
+        rootfs: Rootfs,
+        /// Their targets are resolved inside `rootfs`.
+        mounts: Vec<Mount>,
         target: String,
     },
     /// A read-only mount of an image's layers, or of a subpath in them.
@@ -245,6 +254,7 @@ impl Mount {
             Self::Bind { target, .. }
             | Self::Subpath { target, .. }
             | Self::FromNamespace { target, .. }
+            | Self::Root { target, .. }
             | Self::Layers { target, .. }
             | Self::Copy { target, .. }
             | Self::Tmpfs { target, .. } => target,
@@ -375,7 +385,7 @@ pub struct OciRuntime {
 }
 
 impl OciRuntime {
-    pub(crate) fn is_gvisor(&self) -> bool {
+    pub fn is_gvisor(&self) -> bool {
         self.path
             .file_name()
             .is_some_and(|name| name.to_string_lossy().contains("runsc"))

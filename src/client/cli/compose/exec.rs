@@ -95,6 +95,7 @@ impl Exec {
             settings::detach_keys(None)?,
         )
         .await
+        .inspect_err(|failure| crate::container::debug::suggest(session, &container.name, failure))
     }
 }
 

@@ -114,6 +114,7 @@ impl Exec {
                 && terminal::stdin_is_terminal()
                 && (self.tty || terminal::stdout_is_terminal());
         }
-        attach::exec(&*host, &id, spec, self.detach, keys).await
+        let outcome = attach::exec(&*host, &id, spec, self.detach, keys).await;
+        outcome.inspect_err(|failure| super::debug::suggest(session, name, failure))
     }
 }

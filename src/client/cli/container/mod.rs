@@ -2,6 +2,7 @@
 
 pub(crate) mod commit;
 pub(crate) mod cp;
+pub(crate) mod debug;
 pub(crate) mod exec;
 pub(crate) mod flags;
 pub(crate) mod health_flags;

@@ -157,7 +157,7 @@ async fn check_protection(session: &Session) -> Result<()> {
 }
 
 /// With `--env-name`, a name must not lead to a container of another project.
-fn check_environment(session: &Session, container: &Container) -> Result<()> {
+pub(super) fn check_environment(session: &Session, container: &Container) -> Result<()> {
     let owner = container
         .labels
         .get(labels::PROJECT)

@@ -13,7 +13,7 @@ use orc_host::container::{
     Container, ContainerFilter, ContainerSpec, Created, Exit, RemoveOptions, Top, WaitFor,
 };
 use orc_host::event::{Event, EventFilter};
-use orc_host::exec::{Exec, ExecSpec};
+use orc_host::exec::{DebugSpec, DebugTarget, Exec, ExecSpec};
 use orc_host::image::build::{BuildEvent, BuildRequest};
 use orc_host::image::registry::{
     Artifact, KnownImage, Login, PulledArtifact, RemoteManifest, ServeEvent, ServeSpec,
@@ -37,7 +37,7 @@ use crate::convert::{
     archive, container, create, disk, endpoint, event, exec, image, info, kind, network, registry,
     stats, time, update, volume,
 };
-use crate::stream::{CHECKED, FrameDecoder, parse_line};
+use crate::stream::{CHECKED, FrameDecoder, KEEP_ALIVE, parse_line};
 use crate::wire;
 
 #[async_trait]
@@ -372,6 +372,24 @@ impl orc_host::Files for Client {
     }
 }
 
+impl Client {
+    /// Brings the tools image of a debug session to the host that has its target.
+    pub async fn fetch_debug_image(&self, spec: &DebugSpec) -> Result<Stream<Progress>> {
+        let container = spec.target.container().unwrap_or_default();
+        let request = self
+            .connections
+            .fetch_debug_image(container, &spec.image)
+            .await?;
+        let request = request.uri(RequestUri::extended);
+        self.transfer(
+            self.settings
+                .add_registry_auth(request, &spec.image, None)
+                .await?,
+        )
+        .await
+    }
+}
+
 #[async_trait]
 impl orc_host::Execs for Client {
     async fn create_exec(&self, name: &str, spec: &ExecSpec) -> Result<String> {
@@ -381,12 +399,18 @@ impl orc_host::Execs for Client {
         Ok(reply.id)
     }
 
+    async fn create_debug(&self, spec: &DebugSpec) -> Result<String> {
+        let (DebugTarget::Container(name) | DebugTarget::Image(name)) = &spec.target;
+        self.connections.create_debug(name, spec).await
+    }
+
     async fn start_exec(&self, exec: &str, detach: bool) -> Result<Attached> {
         let body = wire::exec::StartBody {
             detach,
             ..Default::default()
         };
         let uri = RequestUri::with_name("/exec/{}/start", exec).flag(CHECKED, true);
+        let uri = uri.flag(KEEP_ALIVE, true);
         let request = ApiRequest::post(uri.extended()).json(&body)?;
         if !detach {
             return attach::open(request, &self.connections).await;

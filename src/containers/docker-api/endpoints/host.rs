@@ -1,5 +1,6 @@
 //! The routes for what a host can do beyond Docker's API.
 
+use orc_host::exec::DebugSpec;
 use orc_host::image::registry::{Artifact, KnownImage, ServeEvent, ServeSpec};
 use orc_host::storage::in_use::References;
 use orc_host::stream::{Bytes, Stream};
@@ -25,6 +26,14 @@ endpoints! {
 
     POST "/orc/containers/{}/remove-paths" (Admin, Json)
     fn remove_paths([name] name: &str, [member "Paths"] paths: &[String]) -> () as empty by archive::remove;
+
+    // The audit log takes the target from the query.
+    POST "/orc/v1/debug" (Admin, Json)
+    fn create_debug([text "name"] name: &str, [&json] spec: &DebugSpec) -> String as json by debug::create;
+
+    POST "/orc/v1/debug/image" (Admin, Empty)
+    fn fetch_debug_image([text "container"] container: &str, [text "name"] image: &str)
+        -> ApiRequest as unsent by debug::fetch_image;
 
     // The line includes the build's secrets.
     POST "/orc/build" (Admin, LineUpTo(16 << 20))

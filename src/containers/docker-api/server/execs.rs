@@ -1,8 +1,11 @@
 //! Handlers for `docker exec`.
 
+use std::time::Duration;
+
+use futures_util::StreamExt;
 use hyper::StatusCode;
 use orc_base::{Error, Kind, Result};
-use orc_host::stream::{Attached, Chunk, Output};
+use orc_host::stream::{Attached, Bytes, Chunk, Output, Stream};
 use orc_notation::flags::detach::DetachKeys;
 
 use crate::convert::exec;
@@ -11,7 +14,10 @@ use crate::server::containers;
 use crate::server::hijack;
 use crate::server::output;
 use crate::server::reply::{self, Reply};
+use crate::stream::{CHECKED, EMPTY, KEEP_ALIVE};
 use crate::wire::exec as wire;
+
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `POST /containers/{}/exec`
 pub(crate) async fn create(mut call: Call) -> Result<Reply> {
@@ -37,7 +43,11 @@ pub(crate) async fn start(mut call: Call) -> Result<Reply> {
         return Ok(reply::empty(StatusCode::OK));
     }
     let stdio = if call.is_extended() {
-        output::own_exec_stdio(attached, call.query.flag(crate::stream::CHECKED))
+        let mut stdio = output::own_exec_stdio(attached, call.query.flag(CHECKED));
+        if stdio.is_checked && call.query.flag(KEEP_ALIVE) {
+            stdio.output = keep_alive(stdio.output);
+        }
+        stdio
     } else {
         let spec = call
             .host
@@ -56,6 +66,19 @@ pub(crate) async fn start(mut call: Call) -> Result<Reply> {
         output::exec_stdio(attached, outputs, !body.tty).for_docker_client(keys)
     };
     Ok(hijack::reply(call.upgrade, call.body, stdio))
+}
+
+/// Over TCP, as between nodes, a client that has gone looks like one that has closed stdin, until a write fails. A
+/// debug session must end with its client.
+fn keep_alive(frames: Stream<Bytes>) -> Stream<Bytes> {
+    Box::pin(futures_util::stream::unfold(
+        frames,
+        |mut frames| async move {
+            let next = tokio::time::timeout(KEEP_ALIVE_INTERVAL, frames.next()).await;
+            let frame = next.unwrap_or(Some(Ok(Bytes::from_static(&EMPTY))))?;
+            Some((frame, frames))
+        },
+    ))
 }
 
 /// Docker takes over the connection before it finds that an exec has been started already, so that error is
@@ -80,6 +103,9 @@ async fn report_restart(call: &Call, error: Error) -> Result<Attached> {
 /// `GET /exec/{}/json`
 pub(crate) async fn inspect(call: Call) -> Result<Reply> {
     let mut found = call.host.inspect_exec(&call.name).await?;
+    if found.exit_code.is_some() {
+        call.resolver.forget_debug_session(&call.name);
+    }
     if found.spec.user.is_none() && !call.is_extended() {
         let container = call.host.inspect_container(&found.container).await?;
         found.spec.user = container.spec.user.or(Some(container.details.user));

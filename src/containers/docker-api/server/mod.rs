@@ -14,6 +14,7 @@ pub(crate) mod builds;
 pub(crate) mod call;
 pub(crate) mod clusters;
 pub(crate) mod containers;
+pub(crate) mod debug;
 pub(crate) mod disk;
 pub(crate) mod dispatch;
 pub(crate) mod execs;

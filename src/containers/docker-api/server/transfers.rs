@@ -174,7 +174,7 @@ async fn local_tags(call: &Call, repository: &str) -> Result<Vec<String>> {
 }
 
 /// Docker treats a malformed header as absent, and some clients send placeholders.
-fn credentials(call: &Call) -> Option<Credentials> {
+pub(super) fn credentials(call: &Call) -> Option<Credentials> {
     auth_from_header(call.header("x-registry-auth").unwrap_or_default())
         .inspect_err(|error| tracing::warn!(%error, "continuing without credentials"))
         .ok()?
@@ -236,7 +236,11 @@ fn denied_as_not_found(name: &str, error: Error) -> Error {
     ))
 }
 
-async fn progress_reply(call: &Call, progress: Stream<Progress>, style: Style) -> Result<Reply> {
+pub(super) async fn progress_reply(
+    call: &Call,
+    progress: Stream<Progress>,
+    style: Style,
+) -> Result<Reply> {
     stream_progress(call.is_extended(), progress, style).await
 }
 

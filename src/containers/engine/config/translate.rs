@@ -72,6 +72,8 @@ pub(crate) fn container_spec(
     let spec = &record.spec;
     let process = process_spec(record, &inputs.hostname, &inputs.host_limits)?;
     let id = record.id.clone();
+    // As in Docker, there is no init where it would not be process 1.
+    let init = spec.init && inputs.namespaces.pid == spec::Namespace::New;
     let mut container = ContainerSpec {
         hostname: inputs.hostname,
         domainname: spec.domainname.clone(),
@@ -82,7 +84,7 @@ pub(crate) fn container_spec(
         devices: inputs.devices,
         device_rules: devices::parse_rules(&spec.device_rules)?,
         sysctls: sysctls(record),
-        init: spec.init,
+        init,
         shm_bytes: shm_bytes(spec.shm_bytes),
         stdio: Stdio {
             terminal: spec.tty,

@@ -45,6 +45,7 @@ pub(crate) fn retry_after(core: &Arc<Core>, id: &Id, delay: Duration) {
 
 /// Tears down the last run and notifies waiters.
 pub(crate) async fn finish_run(core: &Arc<Core>, container: &Arc<ContainerHandle>) {
+    core.debug_sessions.end_beside(container.id()).await;
     if let Err(error) = tear_down(core, container.id(), &core.cgroup_of(container.id())).await {
         // The next start, or the removal, retries the teardown.
         let name = container.record().name.clone();

@@ -60,6 +60,7 @@ pub(crate) async fn finish_removal(
     let record = container.record();
     let volumes = matches!(container.phase(), Phase::Removing { volumes: true });
     failpoint("remove", "begun");
+    crate::debug::orphans::end(core).await;
     if core.store.dirs().run_container(&record.id).exists() {
         tear_down(core, &record.id, &core.cgroup_of(&record.id)).await?;
     }
@@ -88,6 +89,7 @@ pub(crate) async fn finish_removal(
     container.mark_removed();
     let inner = core.clone();
     core.spawn("remove files", async move {
+        inner.debug_sessions.wait_for(&record.id).await;
         let _permit = DELETIONS.acquire().await;
         let work = blocking(move || {
             let removed = tombstone.map_or(Ok(()), |path| fs::remove_dir_all(&path));

@@ -44,5 +44,9 @@ fn users(core: &Core) -> Vec<(Digest, Time)> {
                 .filter_map(|id| Some((id.parse().ok()?, since))),
         );
     }
+    for record in core.debug_sessions.records() {
+        let images = images_used_by(&record).into_iter();
+        users.extend(images.filter_map(|id| Some((id.parse().ok()?, record.created))));
+    }
     users
 }

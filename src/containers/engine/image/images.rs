@@ -218,14 +218,20 @@ fn check_not_running(core: &Core, name: &str, id: &Digest) -> Result<()> {
 
 /// The name of a container that runs or mounts the image.
 pub(crate) fn container_using_image(core: &Core, image: &str) -> Option<String> {
-    core.containers.all().into_iter().find_map(|container| {
-        let record = container.record();
-        let is_mounted = record
-            .mounts
-            .iter()
-            .any(|mount| matches!(mount, Mount::Image { image: used, .. } if used == image));
-        (record.image_id == image || is_mounted).then(|| record.name.to_string())
-    })
+    let records = core
+        .containers
+        .all()
+        .into_iter()
+        .map(|container| container.record());
+    records
+        .chain(core.debug_sessions.records())
+        .find_map(|record| {
+            let is_mounted = record
+                .mounts
+                .iter()
+                .any(|mount| matches!(mount, Mount::Image { image: used, .. } if used == image));
+            (record.image_id == image || is_mounted).then(|| record.name.to_string())
+        })
 }
 
 pub(crate) async fn list(core: &Arc<Core>) -> Result<Vec<host::Image>> {

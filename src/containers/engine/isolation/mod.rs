@@ -110,7 +110,10 @@ pub(crate) fn configure(
 }
 
 /// The container's OCI runtime, or `None` for the built-in one.
-fn external_runtime(core: &Core, record: &ContainerRecord) -> Result<Option<OciRuntime>> {
+pub(crate) fn external_runtime(
+    core: &Core,
+    record: &ContainerRecord,
+) -> Result<Option<OciRuntime>> {
     let Some(name) = record.spec.runtime.as_deref() else {
         return Ok(None);
     };

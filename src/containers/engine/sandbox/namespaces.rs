@@ -222,6 +222,7 @@ pub(crate) async fn remove(core: &Arc<Core>, reference: &str) -> Result<()> {
     let removed = remove.await;
     removed.context(|| format!("remove sandbox {}", record.name))?;
     core.sandboxes.remove(id);
+    crate::debug::orphans::end(core).await;
     cluster::refresh_isolation(core).await.map(drop)
 }
 

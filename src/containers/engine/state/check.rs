@@ -162,6 +162,7 @@ fn check_orphans(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>
     }
     for id in core.images.snapshots()? {
         let (dirs, known) = (core.store.dirs(), core.containers.get(&id).is_some());
+        let known = known || core.debug_sessions.uses_snapshot(&id);
         // A container that is being created already has a directory.
         if known || unreadable.contains(&id) || dirs.container(&id).exists() {
             continue;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orc_base::{Error, Id, Result};
-use orc_host::exec::{Exec, ExecSpec};
+use orc_host::exec::{DebugSpec, Exec, ExecSpec};
 use orc_host::stream::TerminalSize;
 use parking_lot::Mutex;
 
@@ -27,6 +27,8 @@ struct Entries {
 struct Entry {
     container: Id,
     spec: ExecSpec,
+    /// Set for a debug session.
+    debug: Option<DebugSpec>,
     sequence: u64,
     /// Kept after the exit, as in Docker.
     pid: Option<i32>,
@@ -37,6 +39,7 @@ enum State {
     Created,
     Starting,
     Running(Arc<orc_runtime::Exec>),
+    Debugging(Arc<orc_runtime::ShimHandle>),
     Exited(i32),
 }
 
@@ -57,12 +60,31 @@ impl Execs {
         let entry = Entry {
             container: container.clone(),
             spec: spec.clone(),
+            debug: None,
             sequence,
             pid: None,
             state: State::Created,
         };
         entries.execs.insert(id.clone(), entry);
         Ok(id)
+    }
+
+    /// Registers a debug session. These belong to no container, so that an exit code outlasts its target.
+    pub(crate) fn create_debug(&self, spec: DebugSpec) -> Result<String> {
+        let id = self.create(&"0".repeat(64).parse::<Id>()?, &spec.process)?;
+        self.0.lock().get(&id)?.debug = Some(spec);
+        Ok(id)
+    }
+
+    pub(crate) fn debug_spec(&self, id: &str) -> Option<DebugSpec> {
+        self.0.lock().get(id).ok()?.debug.clone()
+    }
+
+    pub(crate) fn mark_debugging(&self, id: &str, shim: Arc<orc_runtime::ShimHandle>) {
+        if let Ok(entry) = self.0.lock().get(id) {
+            entry.pid = Some(shim.pid());
+            entry.state = State::Debugging(shim);
+        }
     }
 
     /// Claims an exec instance in order to start it. Each can be started only once.
@@ -102,7 +124,7 @@ impl Execs {
             id: id.into(),
             container: entry.container.to_string(),
             spec: entry.spec.clone(),
-            running: matches!(entry.state, State::Running(_)),
+            running: matches!(entry.state, State::Running(_) | State::Debugging(_)),
             pid: entry.pid,
             exit_code: match entry.state {
                 State::Exited(code) => Some(code),
@@ -134,6 +156,7 @@ impl Execs {
                     return Ok(());
                 }
                 State::Running(exec) => exec.clone(),
+                State::Debugging(shim) => return shim.resize(size.rows, size.columns),
                 State::Starting | State::Exited(_) => {
                     return Err(Error::conflict(format!(
                         "exec {} is not running",

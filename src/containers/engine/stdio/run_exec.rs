@@ -212,7 +212,7 @@ fn attach(
     })
 }
 
-fn output_stream(output: mpsc::Receiver<Chunk>) -> Stream<Chunk> {
+pub(crate) fn output_stream(output: mpsc::Receiver<Chunk>) -> Stream<Chunk> {
     Box::pin(stream::unfold(output, |mut output| async move {
         output.recv().await.map(|chunk| (Ok(chunk), output))
     }))

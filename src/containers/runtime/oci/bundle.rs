@@ -196,7 +196,7 @@ fn mounts(spec: &ContainerSpec, bundle: &Path) -> Result<Vec<oci::Mount>> {
                 ..
             } => bind(*readonly, *propagation),
             Mount::Subpath { readonly, .. } => bind(*readonly, Propagation::Private),
-            Mount::FromNamespace { .. } => bind(false, Propagation::Private),
+            Mount::FromNamespace { .. } | Mount::Root { .. } => bind(false, Propagation::Private),
             Mount::Layers { .. } | Mount::Copy { .. } => bind(true, Propagation::Private),
             Mount::Tmpfs {
                 target,

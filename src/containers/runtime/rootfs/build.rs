@@ -130,8 +130,13 @@ impl Builder {
                 path,
             } => {
                 let mount = source::open_from_namespace(context.single_threaded, namespace, path)?;
+                set_propagation(&mount, Propagation::Private, false, true)?;
                 self.store_source(*number, mount)
             }
+            Step::OpenRoot { number, steps } => {
+                self.store_source(*number, open_root(steps, context)?)
+            }
+            Step::ShareKernelMounts(path) => self.share_kernel_mounts(path),
             Step::OpenProcLimits => {
                 let mount = context
                     .limits
@@ -485,6 +490,21 @@ impl Builder {
         Ok(())
     }
 
+    fn share_kernel_mounts(&self, path: &Path) -> Result<()> {
+        let open = |path: &Path| self.root()?.open_at(path, OFlags::PATH, Mode::empty());
+        let inner = Root::from_fd(open(path)?);
+        for name in ["proc", "dev"] {
+            // A root that has a file or a symlink there does without.
+            if let Ok(mount_point) = target::ensure_top_level_dir(&inner, name) {
+                attach(
+                    &clone_mount(open(name.as_ref())?.as_fd(), true)?,
+                    &mount_point,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
     fn set_mount_flags(&self, flags: &MountFlags) -> Result<()> {
         let mut attributes = MountAttrFlags::empty();
         attributes.set(NOSUID, flags.nosuid);
@@ -565,6 +585,21 @@ impl Builder {
             other => other.map(Some),
         }
     }
+}
+
+/// Returns a detached mount of the root that `steps` build.
+fn open_root(steps: &[Step], context: &BuildContext<'_>) -> Result<OwnedFd> {
+    let mut builder = Builder::default();
+    for step in steps {
+        let result = builder.run_file_step(step, context.mountpoint, context.owner);
+        match result.context(|| step.to_string()) {
+            Err(error) if !matches!(step, Step::Overlay(_)) => context.channel.warn(&error)?,
+            result => result?,
+        }
+    }
+    let tree = clone_mount(builder.root()?.as_fd(), true)?;
+    rustix::mount::unmount(context.mountpoint, UnmountFlags::DETACH)?;
+    Ok(tree)
 }
 
 /// Splits a path at the component that ends in `*` into the parent, the name prefix and the remainder.

@@ -64,7 +64,7 @@ fn clone_subpath(root: &Root, subpath: Option<&str>) -> Result<OwnedFd> {
     Ok(copy)
 }
 
-/// Returns a detached mount of the directory `path` in another mount namespace. open_tree(2) cannot clone
+/// Returns a detached mount of `path` and its submounts in another mount namespace. open_tree(2) cannot clone
 /// across namespaces, so this process joins that namespace briefly. `path` is resolved strictly inside its
 /// root.
 pub(super) fn open_from_namespace(
@@ -78,7 +78,7 @@ pub(super) fn open_from_namespace(
     let other = namespaces::open(namespace)?;
     move_into_link_name_space(other.as_fd(), Some(LinkNameSpaceType::Mount))
         .context(|| format!("join the mount namespace at {}", namespace.display()))?;
-    let mount = clone_directory(path);
+    let mount = clone_path(path);
     move_into_link_name_space(original.as_fd(), Some(LinkNameSpaceType::Mount))
         .context(|| "return to the original mount namespace")?;
     // setns(2) moves to the namespace's root, which may differ from this process's original root.
@@ -87,10 +87,9 @@ pub(super) fn open_from_namespace(
     mount
 }
 
-fn clone_directory(path: &str) -> Result<OwnedFd> {
-    let flags = OFlags::PATH | OFlags::DIRECTORY;
-    let node = Root::open(Path::new("/"))?.open_at(path, flags, Mode::empty())?;
-    clone_mount(node.as_fd(), false)
+fn clone_path(path: &str) -> Result<OwnedFd> {
+    let node = Root::open(Path::new("/"))?.open_at(path, OFlags::PATH, Mode::empty())?;
+    clone_mount(node.as_fd(), true)
 }
 
 /// Copies files to a tmpfs and returns a detached mount of each, by number. Since Linux 6.4 the copies are

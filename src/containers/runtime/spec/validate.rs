@@ -31,7 +31,7 @@ pub(crate) fn container(spec: &ContainerSpec, state_root: &Path, parent: &str) -
     ] {
         name.map_or(Ok(()), |name| hostname(label, name))?;
     }
-    rootfs(spec)?;
+    rootfs(&spec.rootfs)?;
     check_count("mounts", spec.mounts.len())?;
     check_count("devices", spec.devices.len() + spec.device_rules.len())?;
     for mount in &spec.mounts {
@@ -104,8 +104,7 @@ pub(crate) fn hostname(label: &str, name: &str) -> Result<()> {
     Ok(())
 }
 
-fn rootfs(spec: &ContainerSpec) -> Result<()> {
-    let rootfs = &spec.rootfs;
+fn rootfs(rootfs: &crate::spec::Rootfs) -> Result<()> {
     layers(&rootfs.lowers)?;
     require_absolute(&[rootfs.upper.clone(), rootfs.work.clone()])
 }
@@ -161,6 +160,10 @@ fn mount(mount: &Mount) -> Result<()> {
             mount.target()
         ))),
         Mount::Layers { lowers, .. } => layers(lowers),
+        Mount::Root { rootfs, mounts, .. } => {
+            self::rootfs(rootfs)?;
+            mounts.iter().try_for_each(self::mount)
+        }
         Mount::Tmpfs {
             mode: Some(mode), ..
         } if *mode > 0o7777 => Err(Error::invalid(format!(

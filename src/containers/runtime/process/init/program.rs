@@ -1,6 +1,7 @@
 //! Process 1 of a container with `--init`: `init [--] COMMAND...`. Without a command, it is a pod's `pause`.
 //!
 //! It runs the command as its child, forwards signals to it, reaps orphans, and exits with the command's status.
+//! In another container's PID namespace it is a subreaper, and leaves no zombies to that container's process 1.
 //! The crate's `build.rs` compiles this file alone into a static binary of a few KiB. Each container gets a copy
 //! of that, so it uses neither `std` nor a C library.
 
@@ -23,11 +24,15 @@ const fn by_architecture(x86_64: usize, arm64: usize) -> usize {
     }
 }
 const CLONE: usize = by_architecture(56, 220);
+const CLOSE: usize = by_architecture(3, 57);
 const EXECVE: usize = by_architecture(59, 221);
 const EXIT_GROUP: usize = by_architecture(231, 94);
 const GETPID: usize = by_architecture(39, 172);
 const IOCTL: usize = by_architecture(16, 29);
 const KILL: usize = by_architecture(62, 129);
+const OPENAT: usize = by_architecture(257, 56);
+const PRCTL: usize = by_architecture(157, 167);
+const READ: usize = by_architecture(0, 63);
 const RT_SIGPROCMASK: usize = by_architecture(14, 135);
 const RT_SIGTIMEDWAIT: usize = by_architecture(128, 137);
 const SETPGID: usize = by_architecture(109, 154);
@@ -38,6 +43,8 @@ const ENOENT: isize = -2;
 const ENOEXEC: isize = -8;
 const EACCES: isize = -13;
 const ENOTDIR: isize = -20;
+const PR_SET_CHILD_SUBREAPER: usize = 36;
+const SIGKILL: usize = 9;
 const SIGCHLD: usize = 17;
 const SIG_SETMASK: usize = 2;
 const TIOCSPGRP: usize = 0x5410;
@@ -72,6 +79,7 @@ unsafe extern "C" fn main(stack: List) -> ! {
         if (*command).is_null() {
             supervise(None, false);
         }
+        syscall(PRCTL, [PR_SET_CHILD_SUBREAPER, 1, 0, 0]);
         match syscall(CLONE, [SIGCHLD, 0, 0, 0]) {
             0 => run(command, environment),
             // The variable has the name that Docker's init reads.
@@ -102,12 +110,34 @@ fn supervise(child: Option<isize>, signals_group: bool) -> ! {
                 syscall(WAIT4, [usize::MAX, (&raw mut status) as usize, WNOHANG, 0])
             {
                 if Some(pid) == child {
+                    kill_descendants();
                     exit(match status & 0x7f {
                         0 => status >> 8,
                         signal => 128 + signal,
                     });
                 }
             }
+        }
+    }
+}
+
+/// Kills and reaps each child, whose own children then become this process's. The kernel does that for process 1.
+fn kill_descendants() {
+    // SAFETY: the path is a C string, and `digits` has the size that is read.
+    unsafe {
+        while syscall(GETPID, [0; 4]) != 1 {
+            let path = c"/proc/thread-self/children".as_ptr();
+            let file = syscall(OPENAT, [0, path as usize, 0, 0]) as usize;
+            // A PID has at most seven digits.
+            let mut digits = [0_u8; 8];
+            syscall(READ, [file, (&raw mut digits) as usize, 8, 0]);
+            syscall(CLOSE, [file, 0, 0, 0]);
+            let first = digits.iter().take_while(|byte| byte.is_ascii_digit());
+            let pid = first.fold(0, |pid, digit| pid * 10 + usize::from(digit - b'0'));
+            if pid == 0 || syscall(KILL, [pid, SIGKILL, 0, 0]) != 0 {
+                return;
+            }
+            syscall(WAIT4, [pid, 0, 0, 0]);
         }
     }
 }
