@@ -70,7 +70,7 @@ pub struct WorktreeCopy {
     pub original: String,
     /// The part of [`Settings::ports`] that the project uses, and candidates for the ports that it lacks.
     pub ports: BTreeMap<u16, u16>,
-    /// The services, by the names that their containers have in the original.
+    /// The services, by their `container_name` in the original.
     pub containers: BTreeMap<String, String>,
     /// The ways in which the copy differs that its addresses do not show.
     pub notes: Vec<String>,

@@ -65,10 +65,7 @@ pub async fn find(
             .as_ref()
             .is_err_and(|error| error.kind() == Kind::Unavailable)
     {
-        return Err(Error::not_found(format!(
-            "service `{name}` of project {} has no container: start it with `orc up`",
-            project.name
-        )));
+        return Err(no_container(project, name));
     }
     let not_found = match container {
         Ok(container) => return Ok(Target::Container(Box::new(container))),
@@ -86,6 +83,22 @@ pub async fn find(
             "container `{name}` not found, and the current Compose project cannot be loaded: {error}"
         )),
     })
+}
+
+/// Like [`find`], for a name that is known to be a service's.
+pub async fn find_service(host: &dyn Host, project: &Project, service: &str) -> Result<Target> {
+    let containers = service_containers(host, &project.name, service).await?;
+    if containers.is_empty() {
+        return Err(no_container(project, service));
+    }
+    Ok(Target::Service(containers))
+}
+
+fn no_container(project: &Project, service: &str) -> Error {
+    Error::not_found(format!(
+        "service `{service}` of project {} has no container: start it with `orc up`",
+        project.name
+    ))
 }
 
 /// Adds a spelling suggestion to a not-found error.

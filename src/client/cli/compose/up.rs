@@ -469,7 +469,8 @@ impl Up {
         }
         context.copy_group_images(&request).await?;
         if !detached && !flags.dry_run {
-            return commands::up_attached(&context, request, attachment).await;
+            let outcome = commands::up_attached(&context, request, attachment).await;
+            return outcome.inspect_err(suggest_copy);
         }
         context
             .submit_interruptible(Change::Apply(request, Command::Up))

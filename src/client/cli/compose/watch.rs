@@ -64,6 +64,7 @@ impl Watch {
             ..Up::default()
         };
         let context = flags.open_for_change(session, &project).await?;
+        orc_deploy::worktree::owner::confirm_takeover(&context).await?;
         let (loader, rebuilds) = (
             Reload(session, &flags, &self.services),
             self.rebuild_options(),

@@ -13,11 +13,10 @@ use orc_notation::reference::Reference;
 use orc_terminal::progress::Mode;
 use orc_terminal::{escape, out, terminal};
 
+use crate::container::exec::SHELL;
 use crate::container::targets;
 use crate::project::{ProjectFlags, ServiceFlags};
 use crate::session::Session;
-
-const SHELL: &str = "command -v bash >/dev/null && exec bash; exec sh";
 
 /// Open a shell with tools beside a container or an image
 #[derive(Debug, Args)]

@@ -13,6 +13,9 @@ use crate::container::targets;
 use crate::project::ServiceFlags;
 use crate::session::Session;
 
+/// The script that opens the best shell that a container has.
+pub(super) const SHELL: &str = "command -v bash >/dev/null && exec bash; exec sh";
+
 /// Run a command in a running container
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -60,13 +63,10 @@ pub(crate) fn name_and_command(
     detach: bool,
     as_docker: bool,
 ) -> Result<(&String, Vec<String>)> {
-    const SHELL: [&str; 3] = [
-        "sh",
-        "-c",
-        "command -v bash >/dev/null && exec bash; exec sh",
-    ];
     match words {
-        [name] if !detach && !as_docker => Ok((name, SHELL.map(str::to_owned).into())),
+        [name] if !detach && !as_docker => {
+            Ok((name, ["sh", "-c", SHELL].map(str::to_owned).into()))
+        }
         [name, command @ ..] if !command.is_empty() => Ok((name, command.to_vec())),
         _ => Err(Error::invalid(
             "a command is required: add one after the name, such as `sh`",

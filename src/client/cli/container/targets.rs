@@ -7,9 +7,12 @@ use std::cell::LazyCell;
 use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_commands::cluster::task_container;
+use orc_compose::load::files::LocalFiles;
 use orc_compose::model::Project;
 use orc_compose::record::Location;
 use orc_compose::state::{labels, names};
+use orc_compose::worktree::SETTINGS_FILE;
+use orc_compose::worktree::checkout::Checkout;
 use orc_deploy::containers::{self, Target, named};
 use orc_deploy::protection::environment::check_selected;
 use orc_deploy::select;
@@ -29,6 +32,9 @@ pub(super) async fn find(
     load: impl FnOnce() -> Result<Project>,
 ) -> Result<Target> {
     check_protection(session).await?;
+    if let Some((copy, service)) = in_worktree_copy(session, name) {
+        return containers::find_service(host, &copy, &service).await;
+    }
     let inspect = async |name: &str| {
         Ok(Target::Container(Box::new(
             host.inspect_container(name).await?,
@@ -48,6 +54,21 @@ pub(super) async fn find(
         check_environment(session, container)?;
     }
     found
+}
+
+/// The copy that the current worktree runs, and its service with the `container_name` `name`. The team's scripts use that
+/// name, and the container that has it is the original's.
+fn in_worktree_copy(session: &Session, name: &str) -> Option<(Project, String)> {
+    let checkout = Checkout::containing(&LocalFiles, &std::env::current_dir().ok()?)?;
+    checkout
+        .linked?
+        .join(SETTINGS_FILE)
+        .exists()
+        .then_some(())?;
+    let flags = ProjectFlags::for_daemon(&session.endpoint);
+    let project = flags.load_offline().ok()?;
+    let service = project.worktree.as_ref()?.containers.get(name)?.clone();
+    Some((project, service))
 }
 
 /// The name or ID of the container that [`find_first`] finds.

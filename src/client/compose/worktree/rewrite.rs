@@ -28,7 +28,7 @@ pub(crate) fn rewrite(
     }
     own_resources(&mut compose, name, notes);
     own_images(&mut compose, original, name, separator);
-    copy.containers = follow_containers(&mut compose, original, separator)?;
+    follow_containers(&mut compose, original, separator)?;
     let addresses = Addresses::assign(&mut compose, name, &copy.settings.ports);
     for (key, service) in members_mut(&mut compose, "/services") {
         let mut note = |text: &str| notes.push(format!("service {key}: {text}"));
@@ -43,6 +43,9 @@ pub(crate) fn rewrite(
             remove(service, &["network_mode"]);
             service["networks"] = json!({ "default": null });
             note("it uses the project's network, not the host's; `orc compose forward` reaches it");
+        }
+        if let Some(container) = service["container_name"].as_str() {
+            copy.containers.insert(container.to_owned(), key.clone());
         }
         release_addresses(service);
         if remove_proxy_settings(service) {
@@ -152,12 +155,8 @@ fn own_images(compose: &mut Value, original: &str, project: &str, separator: cha
     }
 }
 
-/// Turns `container:NAME` into the service of that container. Returns the services by those names.
-fn follow_containers(
-    compose: &mut Value,
-    original: &str,
-    separator: char,
-) -> Result<BTreeMap<String, String>> {
+/// Turns `container:NAME` into the service of that container. The name would be the original's.
+fn follow_containers(compose: &mut Value, original: &str, separator: char) -> Result<()> {
     let mut services = BTreeMap::new();
     for (key, service) in members_mut(compose, "/services") {
         let generated = format!("{original}{separator}{key}{separator}1");
@@ -190,5 +189,5 @@ fn follow_containers(
             }
         }
     }
-    Ok(services)
+    Ok(())
 }
