@@ -3,12 +3,13 @@
 //! Reading it has no side effects, so a bad file is rejected before anything on the host changes.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use orc_archive::limits::Limits;
 use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Kind, Result, spelling, units};
+use orc_host::container::Ulimit;
 use orc_net::firewall;
 use orc_registry::client::proxy;
 use orc_runtime::spec::OciRuntime;
@@ -19,6 +20,8 @@ use serde_json::{Map, Value};
 use crate::daemon::{ingress, network_config as network};
 
 const MAX_BYTES: u64 = 1 << 20;
+/// The kernel's `PID_MAX_LIMIT`, above which it rejects `pids.max`.
+const MAX_PIDS: i64 = 1 << 22;
 
 /// Every key of [`Config::set`] with a valid value, which errors show as an example.
 const EXAMPLES: &[(&str, &str)] = &[
@@ -40,10 +43,17 @@ const EXAMPLES: &[(&str, &str)] = &[
         "default-network-opts",
         r#"{"bridge": {"com.docker.network.driver.mtu": "1400"}}"#,
     ),
+    ("default-pids-limit", "4096"),
+    ("default-shm-size", r#""256M""#),
+    (
+        "default-ulimits",
+        r#"{"nofile": {"Name": "nofile", "Soft": 20000, "Hard": 40000}}"#,
+    ),
     ("dns", r#"["192.0.2.53"]"#),
     ("dns-opts", r#"["ndots:2"]"#),
     ("dns-search", r#"["example.com"]"#),
     ("firewall", r#""bypass-ufw""#),
+    ("host-gateway-ip", r#""192.0.2.1""#),
     (
         "ingress",
         r#"{"http-port": 8080, "acme-email": "ops@example.com"}"#,
@@ -52,6 +62,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "insecure-registries",
         r#"["reg.example:5000", "10.0.0.0/24"]"#,
     ),
+    ("ip", r#""127.0.0.1""#),
     ("ip-forward", "false"),
     ("ip-forward-no-drop", "true"),
     ("iptables", "false"),
@@ -153,6 +164,9 @@ impl Config {
             let example = example.unwrap_or_default();
             Some(Error::invalid(format!("{key:?}: {error}{example}")))
         }))?;
+        config
+            .ingress
+            .set_default_address(config.engine.net.host_ip);
         for webhook in &mut config.alerts {
             webhook.proxy = proxy::select(&config.engine.registries.proxies, &webhook.url)?;
         }
@@ -193,6 +207,12 @@ impl Config {
             "default-network-opts" => {
                 engine.net.network_mtu = network::network_mtu(deserialize(value)?)?;
             }
+            "default-pids-limit" => engine.default_limits.pids = pids_limit(deserialize(value)?)?,
+            "default-shm-size" => engine.default_limits.shm_bytes = shm_size(parse_size(value)?)?,
+            "default-ulimits" => {
+                engine.default_limits.ulimits = ulimits(value)?;
+                engine.default_limits.validate()?;
+            }
             "dns" => engine.net.dns.nameservers = network::servers(deserialize(value)?),
             "dns-opts" => {
                 engine.net.dns.options =
@@ -203,10 +223,17 @@ impl Config {
                     network::resolv_conf_entries("search domain", deserialize(value)?)?;
             }
             "firewall" => engine.net.firewall.mode = deserialize::<String>(value)?.parse()?,
+            "host-gateway-ip" => {
+                engine.net.host_gateway = network::address(&deserialize::<String>(value)?)?;
+            }
             "ingress" => self.ingress = ingress::Settings::parse(deserialize(value)?)?,
             "insecure-registries" => deserialize::<Vec<String>>(value)?
                 .iter()
                 .try_for_each(|entry| engine.registries.add_insecure(entry))?,
+            "ip" => {
+                let address = network::address(&deserialize::<String>(value)?)?;
+                engine.net.host_ip = address.filter(|address| *address != Ipv4Addr::UNSPECIFIED);
+            }
             "ip-forward" => engine.net.firewall.ip_forward = deserialize(value)?,
             "ip-forward-no-drop" => engine.net.firewall.ip_forward_no_drop = deserialize(value)?,
             "iptables" => {
@@ -283,6 +310,48 @@ fn runtimes(value: &Value, warnings: &mut Vec<String>) -> Result<BTreeMap<String
         }
     }
     Ok(runtimes)
+}
+
+/// Zero means unset.
+fn pids_limit(limit: i64) -> Result<Option<i64>> {
+    match limit {
+        0 => Ok(None),
+        -1..=MAX_PIDS => Ok(Some(limit)),
+        _ => Err(Error::invalid(format!(
+            "must be at most {MAX_PIDS}, or -1 for no limit"
+        ))),
+    }
+}
+
+/// Zero means unset. The API reports the size as a signed number.
+fn shm_size(bytes: u64) -> Result<Option<u64>> {
+    i64::try_from(bytes).map_err(|_| Error::invalid("the size is too large"))?;
+    Ok((bytes > 0).then_some(bytes))
+}
+
+fn ulimits(value: &Value) -> Result<Vec<Ulimit>> {
+    #[derive(serde::Deserialize)]
+    #[serde(
+        rename_all = "PascalCase",
+        deny_unknown_fields,
+        expecting = "an object with Soft and Hard"
+    )]
+    struct Entry {
+        #[serde(alias = "name")]
+        name: Option<String>,
+        #[serde(alias = "soft")]
+        soft: i64,
+        #[serde(alias = "hard")]
+        hard: i64,
+    }
+    let entries = deserialize::<BTreeMap<String, Entry>>(value)?.into_iter();
+    // dockerd applies the limit that `Name` names, whatever the key is.
+    let limits = entries.map(|(key, Entry { name, soft, hard })| Ulimit {
+        name: name.filter(|name| !name.is_empty()).unwrap_or(key),
+        soft,
+        hard,
+    });
+    Ok(limits.collect())
 }
 
 fn raft_timing(value: &Value) -> Result<Timing> {

@@ -106,6 +106,11 @@ impl Settings {
         self.listen.ports()
     }
 
+    /// Listens on `address`, unless the section names one.
+    pub(super) fn set_default_address(&mut self, address: Option<IpAddr>) {
+        self.listen.address = self.listen.address.or(address);
+    }
+
     pub(super) fn parse(mut keys: Map<String, Value>) -> Result<Self> {
         fn take<T: serde::de::DeserializeOwned>(
             keys: &mut Map<String, Value>,

@@ -1,6 +1,6 @@
 //! Checks the network settings of the configuration file.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use orc_base::subnet::Subnet;
 use orc_base::{Error, Result};
@@ -47,6 +47,19 @@ pub(super) fn pools(entries: Vec<PoolEntry>) -> Result<Vec<Pool>> {
 /// An empty string means unset.
 pub(super) fn bridge_address(text: &str) -> Result<Option<BridgeAddress>> {
     (!text.is_empty()).then(|| text.parse()).transpose()
+}
+
+/// A unicast address, or an unspecified one. An empty string means unset.
+pub(super) fn address(text: &str) -> Result<Option<IpAddr>> {
+    match text.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        _ if text.is_empty() => Ok(None),
+        Ok(address) if !address.is_multicast() && address != Ipv4Addr::BROADCAST => {
+            Ok(Some(address))
+        }
+        _ => Err(Error::invalid(
+            "expected the IP address of a host, without a port or prefix length",
+        )),
+    }
 }
 
 /// Zero means unset.

@@ -289,6 +289,8 @@ pub struct PublishedPort {
 
 /// The driver option that, if `false`, leaves a network no way out. Unlike `internal`, it keeps published ports.
 pub const OUTBOUND_OPTION: &str = "orc.dev/outbound";
+/// The option with which the default network reports the daemon's setting of that name.
+pub const HOST_GATEWAY_OPTION: &str = "host-gateway-ip";
 
 #[cfg(test)]
 mod tests {

@@ -42,7 +42,7 @@ use crate::image::conversion;
 use crate::image::pulls::PullTimes;
 use crate::network::networks::Networks;
 use crate::network::{cluster, connect, overlays};
-use crate::options::{HostChecks, IsolationOptions};
+use crate::options::{DefaultLimits, HostChecks, IsolationOptions};
 use crate::sandbox::sandboxes::Sandboxes;
 use crate::state::recover::recover;
 use crate::state::store::Store;
@@ -78,6 +78,7 @@ pub struct Options {
     pub build_cache_limit: Option<u64>,
     /// The default log driver and options of new containers.
     pub log: LogConfig,
+    pub default_limits: DefaultLimits,
     /// The directories with CDI specs; later ones take precedence.
     pub cdi_spec_dirs: Vec<PathBuf>,
     /// The settings of security modules and runtimes.
@@ -104,6 +105,7 @@ impl Options {
             unpack_limits: Limits::default(),
             build_cache_limit: None,
             log: LogConfig::default(),
+            default_limits: DefaultLimits::default(),
             cdi_spec_dirs: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
             isolation: IsolationOptions::default(),
             host_checks: Box::new(Vec::new),
@@ -236,7 +238,7 @@ impl Engine {
             warned_projects: Mutex::default(),
             closing: shutting_down.into(),
             socket: options.socket,
-            host_limits: info::host_limits(),
+            host_limits: info::host_limits(options.default_limits),
             pull_times: PullTimes::open(&store.dirs().data().join(crate::image::pulls::FILE)),
             cgroup_parent: options.cgroup_parent,
             log_defaults: options.log,

@@ -577,7 +577,7 @@ impl orc_host::Networks for Engine {
     async fn inspect_network(&self, name: &str) -> Result<Network> {
         let members = |id: &Id| connect::network_endpoints(&self.core, id);
         let local = overlays::check_local(&self.core, name).await;
-        match local.and_then(|()| self.core.networks.inspect(name, members)) {
+        match local.and_then(|()| self.core.networks.inspect(&self.core.net, name, members)) {
             Err(error) if error.kind() == orc_base::Kind::NotFound => {
                 connect::inspect_overlay(&self.core, name)
                     .await
@@ -589,7 +589,7 @@ impl orc_host::Networks for Engine {
 
     async fn list_networks(&self) -> Result<Vec<Network>> {
         let members = |id: &Id| connect::network_endpoints(&self.core, id);
-        Ok(self.core.networks.list(members))
+        Ok(self.core.networks.list(&self.core.net, members))
     }
 
     async fn connect_network(&self, container: &str, endpoint: &EndpointSpec) -> Result<()> {

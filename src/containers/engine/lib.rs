@@ -30,7 +30,7 @@ mod volume;
 
 pub use crate::container::log_changes::{LogChange, LogCursor};
 pub use crate::engine::{Engine, Options};
-pub use crate::options::{HostChecks, IsolationOptions};
+pub use crate::options::{DefaultLimits, HostChecks, IsolationOptions};
 pub use crate::stdio::log_config::check_log_config;
 pub use crate::system::doctor::check_host;
 pub use crate::system::pod_files::{FileUsage, Footprint};

@@ -6,7 +6,7 @@
 //! rules.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -69,6 +69,10 @@ pub struct Config {
     pub bridge_mtu: Option<u32>,
     /// The MTU of new networks that set none.
     pub network_mtu: Option<u32>,
+    /// The host address of published ports that name none. All addresses if `None`.
+    pub host_ip: Option<IpAddr>,
+    /// Replaces the address that `host-gateway` stands for.
+    pub host_gateway: Option<IpAddr>,
     /// DNS defaults for containers. Each list that is not empty replaces the host's.
     pub dns: ResolvConf,
     /// The host's resolver configuration.
@@ -90,6 +94,8 @@ impl Config {
             bridge_address: None,
             bridge_mtu: None,
             network_mtu: None,
+            host_ip: None,
+            host_gateway: None,
             dns: ResolvConf::default(),
             resolv_conf: "/etc/resolv.conf".into(),
             firewall: firewall::Settings::default(),
@@ -155,6 +161,7 @@ impl Net {
                 table: config.table.clone(),
                 pools: config.pools.clone(),
                 bridge_address: config.bridge_address,
+                host_ip: config.host_ip,
                 resolv_conf: config.resolv_conf.clone(),
             };
             Worker::start("orc-net", move || {
@@ -507,11 +514,7 @@ impl Net {
     }
 
     /// Those of the TCP ports of a host process on `host_ip` that ufw closes to other hosts.
-    pub async fn blocked_listeners(
-        &self,
-        host_ip: std::net::IpAddr,
-        ports: &[u16],
-    ) -> Result<Vec<u16>> {
+    pub async fn blocked_listeners(&self, host_ip: IpAddr, ports: &[u16]) -> Result<Vec<u16>> {
         let listener = |port| PublishedPort {
             host_ip,
             host_port: port,

@@ -57,6 +57,7 @@ pub(crate) struct Settings {
     pub(crate) table: String,
     pub(crate) pools: Vec<Pool>,
     pub(crate) bridge_address: Option<BridgeAddress>,
+    pub(crate) host_ip: Option<std::net::IpAddr>,
     pub(crate) resolv_conf: std::path::PathBuf,
 }
 
@@ -371,8 +372,9 @@ impl Runner {
             .and_then(|endpoint| registry.networks.get(&endpoint.network));
         PublishDefaults {
             host_ip: network
-                .and_then(|network| network.host_ip)
-                .unwrap_or(Ipv4Addr::UNSPECIFIED),
+                .and_then(|network| Some(network.host_ip?.into()))
+                .or(self.settings.host_ip)
+                .unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
             ipv6: sandbox.primary_ipv6().is_some(),
         }
     }

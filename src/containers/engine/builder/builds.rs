@@ -35,7 +35,7 @@ pub(crate) async fn build(core: &Arc<Core>, request: BuildRequest) -> Result<Str
     } = request;
     let settings = Settings {
         extra_hosts: spec.extra_hosts.clone(),
-        shm_bytes: spec.shm_bytes,
+        shm_bytes: core.host_limits.defaults.shm_bytes(spec.shm_bytes),
         ulimits: spec.ulimits.clone(),
         resources: spec.resources.clone(),
     };

@@ -18,6 +18,7 @@ use orc_runtime::spec::{
 
 use crate::config::devices;
 use crate::config::effective::merge_env;
+use crate::options::DefaultLimits;
 use crate::state::records::ContainerRecord;
 
 const DEFAULT_PIDS_LIMIT: u32 = 16_384;
@@ -46,21 +47,22 @@ pub(crate) struct StartInputs {
     pub host_limits: HostLimits,
 }
 
-/// The ceilings that the host imposes on process limits.
+/// The ceilings that the host imposes on process limits, and the daemon's defaults for them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HostLimits {
     /// The daemon's hard rlimits by name. Empty if it can exceed them (`CAP_SYS_RESOURCE`).
     pub hard_limits: BTreeMap<String, u64>,
     /// How many processes and threads the kernel allows in all: about 7,000 per GiB of memory.
     pub max_threads: Option<u64>,
+    pub defaults: DefaultLimits,
 }
 
 impl HostLimits {
-    /// At most half of the host's, so that a fork bomb cannot stop it.
+    /// Unless it is configured, at most half of the host's, so that a fork bomb cannot stop it.
     fn default_pids(&self) -> i64 {
         let half = self.max_threads.and_then(|max| u32::try_from(max / 2).ok());
-        half.map_or(DEFAULT_PIDS_LIMIT, |half| half.min(DEFAULT_PIDS_LIMIT))
-            .into()
+        let built_in = half.map_or(DEFAULT_PIDS_LIMIT, |half| half.min(DEFAULT_PIDS_LIMIT));
+        self.defaults.pids.unwrap_or(built_in.into())
     }
 }
 
@@ -185,7 +187,7 @@ pub(crate) fn process_limits(
     spec: &host::ContainerSpec,
     host_limits: &HostLimits,
 ) -> ProcessLimits {
-    let mut ulimits = spec.ulimits.clone();
+    let mut ulimits = host_limits.defaults.ulimits(&spec.ulimits);
     if !ulimits.iter().any(|limit| limit.name == "nofile") {
         ulimits.push(Ulimit {
             name: "nofile".into(),
@@ -412,7 +414,7 @@ mod tests {
     fn ulimits_are_capped_at_host_limits() {
         let host_limits = HostLimits {
             hard_limits: BTreeMap::from([("nofile".into(), 4096), ("core".into(), 0)]),
-            max_threads: None,
+            ..HostLimits::default()
         };
         let requested = host::ContainerSpec {
             ulimits: vec![Ulimit {

@@ -37,6 +37,9 @@ pub(crate) async fn create(
         .map(|name| name.trim_start_matches('/').parse())
         .transpose()?;
     log_config::apply_defaults(&mut spec.log, &core.log_defaults);
+    if spec.sandbox.is_none() {
+        spec.shm_bytes = core.host_limits.defaults.shm_bytes(spec.shm_bytes);
+    }
     let mut warnings = validate(&spec)?;
     warnings.extend(host_limit_warnings(&spec, &core.host_limits));
     warnings.extend(limits::warnings(core, &spec)?);

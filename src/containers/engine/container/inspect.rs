@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use orc_host::container::{Container, ContainerFilter, Details, NamespaceMode, NetworkMode};
+use orc_host::container::{
+    Container, ContainerFilter, ContainerSpec, Details, NamespaceMode, NetworkMode,
+};
 use orc_host::label::has_labels;
 use orc_image::image::Image;
 
@@ -35,7 +37,10 @@ pub(crate) fn inspect(core: &Core, handle: &ContainerHandle) -> Container {
     Container {
         id: record.id.to_string(),
         name: record.name.to_string(),
-        spec: record.spec.clone(),
+        spec: ContainerSpec {
+            ulimits: core.host_limits.defaults.ulimits(&record.spec.ulimits),
+            ..record.spec.clone()
+        },
         created: record.created,
         image_id: record.image_id.clone(),
         args: record.effective.args.clone(),

@@ -1,6 +1,8 @@
 //! Derives the configuration of the default bridge network from the daemon's settings.
 
-use orc_host::network::{AddressPool, NetworkSpec};
+use std::net::Ipv4Addr;
+
+use orc_host::network::{AddressPool, HOST_GATEWAY_OPTION, NetworkSpec};
 use orc_net::Config;
 use orc_net::addressing::pools::BridgeAddress;
 use orc_net::model::{DEFAULT_MTU, Network};
@@ -25,15 +27,22 @@ pub(crate) fn spec(name: &str, config: &Config, current: Option<&Network>) -> Ne
 }
 
 /// The options that Docker reports for its default network, from which tools read the interface's name.
-pub(crate) fn reported_options(network: &Network) -> [(String, String); 5] {
+pub(crate) fn reported_options(config: &Config, network: &Network) -> Vec<(String, String)> {
+    let host_ip = config.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let gateway = config
+        .host_gateway
+        .map(|address| (HOST_GATEWAY_OPTION.into(), address.to_string()));
     [
         ("default_bridge", "true"),
         ("enable_icc", "true"),
         ("enable_ip_masquerade", "true"),
-        ("host_binding_ipv4", "0.0.0.0"),
+        ("host_binding_ipv4", host_ip.to_string().as_str()),
         ("name", network.bridge.as_str()),
     ]
     .map(|(key, value)| (format!("com.docker.network.bridge.{key}"), value.to_owned()))
+    .into_iter()
+    .chain(gateway)
+    .collect()
 }
 
 /// A warning if `current` differs from the settings.

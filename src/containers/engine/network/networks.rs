@@ -224,11 +224,15 @@ impl Networks {
     }
 
     /// All networks, including the pseudo networks, sorted by name.
-    pub(crate) fn list(&self, endpoints_of: impl Fn(&Id) -> Vec<NetworkEndpoint>) -> Vec<Network> {
+    pub(crate) fn list(
+        &self,
+        net: &Net,
+        endpoints_of: impl Fn(&Id) -> Vec<NetworkEndpoint>,
+    ) -> Vec<Network> {
         let real = self.records.lock().values().cloned().collect::<Vec<_>>();
         let mut networks: Vec<Network> = real
             .into_iter()
-            .map(|record| to_api_network(record, &endpoints_of))
+            .map(|record| to_api_network(net, record, &endpoints_of))
             .chain(
                 PSEUDO_NETWORKS
                     .iter()
@@ -242,11 +246,12 @@ impl Networks {
     /// One network or pseudo network, with its endpoints.
     pub(crate) fn inspect(
         &self,
+        net: &Net,
         reference: &str,
         endpoints_of: impl Fn(&Id) -> Vec<NetworkEndpoint>,
     ) -> Result<Network> {
         match self.find(reference) {
-            Ok(record) => Ok(to_api_network(record, &endpoints_of)),
+            Ok(record) => Ok(to_api_network(net, record, &endpoints_of)),
             Err(error) => PSEUDO_NETWORKS
                 .iter()
                 .map(|(name, driver)| pseudo_network(name, driver))
@@ -319,8 +324,7 @@ fn apply_option(model_spec: &mut model::NetworkSpec, key: &str, value: &str) -> 
         orc_host::network::OUTBOUND_OPTION => model_spec.sealed = !parse_bool()?,
         "com.docker.network.bridge.enable_icc" => model_spec.isolated = !parse_bool()?,
         "com.docker.network.bridge.host_binding_ipv4" => {
-            let address: Ipv4Addr = value.parse().map_err(|_| invalid())?;
-            model_spec.host_ip = (!address.is_unspecified()).then_some(address);
+            model_spec.host_ip = Some(value.parse::<Ipv4Addr>().map_err(|_| invalid())?);
         }
         // Accepted for compatibility, without effect.
         "com.docker.network.bridge.default_bridge" => {}
@@ -421,14 +425,15 @@ fn pool<A: Address>(
 }
 
 fn to_api_network(
+    net: &Net,
     mut record: NetworkRecord,
     endpoints_of: impl Fn(&Id) -> Vec<NetworkEndpoint>,
 ) -> Network {
     if record.spec.name == DEFAULT_NETWORK {
-        record
-            .spec
-            .options
-            .extend(default_bridge::reported_options(&record.network));
+        record.spec.options.extend(default_bridge::reported_options(
+            net.config(),
+            &record.network,
+        ));
     }
     Network {
         endpoints: endpoints_of(&record.network.id),

@@ -166,7 +166,7 @@ async fn create_shared_namespaces(
     let shared = shared(core, &record.id);
     let spec = RuntimeSandboxSpec {
         hostname: record.hostname.clone(),
-        shm_bytes: shm_bytes(record.spec.shm_bytes),
+        shm_bytes: shm_bytes(core.host_limits.defaults.shm_bytes(record.spec.shm_bytes)),
         sysctls: sysctls_with_defaults(network.is_some(), &record.spec.sysctls),
         network,
     };

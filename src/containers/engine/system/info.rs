@@ -98,8 +98,8 @@ pub(crate) fn node_name() -> String {
     name.nodename().to_string_lossy().into_owned()
 }
 
-/// The ceilings that this host imposes on process limits.
-pub(crate) fn host_limits() -> HostLimits {
+/// The ceilings that this host imposes on process limits, with the daemon's `defaults`.
+pub(crate) fn host_limits(defaults: crate::options::DefaultLimits) -> HostLimits {
     let can_exceed = has_capability(&read("/proc/self/status"), CAP_SYS_RESOURCE)
         && !orc_linux::userns::in_user_namespace();
     HostLimits {
@@ -109,6 +109,7 @@ pub(crate) fn host_limits() -> HostLimits {
             orc_runtime::process::process_limits::hard_limits()
         },
         max_threads: crate::system::pressure::max_threads(),
+        defaults,
     }
 }
 

@@ -44,6 +44,20 @@ fn is_virtual_ip(service: &ServicePort) -> bool {
     service.port == 0
 }
 
+/// The addresses that the node port is limited to, or `None` for all. `host_ip` applies to the ports of Docker's
+/// APIs that name no address. Those also answer on 127.0.0.1, which is where the daemon's relays connect to.
+pub(crate) fn limited_addresses(
+    service: &ServicePort,
+    host_ip: Option<IpAddr>,
+) -> Option<BTreeSet<IpAddr>> {
+    let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
+    if service.loopback {
+        return Some([loopback].into());
+    }
+    let host_ip = host_ip.filter(|_| service.relays_ipv6)?;
+    Some([loopback, host_ip].into())
+}
+
 /// Whether two services claim the same chain name, address and port, or node port.
 pub(crate) fn has_conflicts(services: &[ServicePort]) -> bool {
     let (mut names, mut claims) = (BTreeSet::new(), BTreeSet::new());
@@ -122,14 +136,15 @@ pub(crate) fn render(
     pods: Option<Subnet>,
     overlay: Option<&str>,
     nodes: &BTreeSet<Ipv4Addr>,
+    host_ip: Option<IpAddr>,
 ) -> Ruleset {
     if services.is_empty() {
         return Ruleset::default();
     }
     let targets = Targets::new(services);
-    let mut sets = targets.sets(nodes);
+    let mut sets = targets.sets(nodes, host_ip);
     sets.extend(peer_sets(services, nodes));
-    sets.extend(reject_sets(services));
+    sets.extend(reject_sets(services, host_ip));
     sets.push(address_set("nodes", nodes.clone()));
     let has_virtual_ips = sets.iter().any(|set| set.name == VIRTUAL_IPS);
     let mut chains = base_chains(pods, overlay, has_virtual_ips);
@@ -186,7 +201,7 @@ impl<'s> Targets<'s> {
         )
     }
 
-    fn sets(&self, nodes: &BTreeSet<Ipv4Addr>) -> Vec<Set> {
+    fn sets(&self, nodes: &BTreeSet<Ipv4Addr>, host_ip: Option<IpAddr>) -> Vec<Set> {
         let mut by_address = BTreeMap::new();
         let mut by_address_for_pods = BTreeMap::new();
         let mut by_port = BTreeMap::new();
@@ -208,12 +223,15 @@ impl<'s> Targets<'s> {
                 }
             }
             match service.node_port {
-                Some(port) if service.loopback => {
-                    let loopback = Value::Address(Ipv4Addr::LOCALHOST.into());
-                    by_address.insert(vec![loopback, protocol, Value::Port(port)], verdict());
-                }
                 Some(port) if service.clients == NodePortClients::Pods => {
                     for_pods.insert(vec![protocol, Value::Port(port)], verdict());
+                }
+                Some(port) if let Some(addresses) = limited_addresses(service, host_ip) => {
+                    for address in addresses.into_iter().filter(IpAddr::is_ipv4) {
+                        let protocol = Value::Protocol(service.protocol);
+                        let key = vec![Value::Address(address), protocol, Value::Port(port)];
+                        by_address.insert(key, verdict());
+                    }
                 }
                 Some(port) => drop(by_port.insert(vec![protocol, Value::Port(port)], verdict())),
                 None => {}
@@ -279,7 +297,7 @@ fn peer_sets(services: &[ServicePort], nodes: &BTreeSet<Ipv4Addr>) -> [Set; 2] {
 }
 
 /// The addresses and node ports that are rejected unless a connection was DNATed to an endpoint.
-fn reject_sets(services: &[ServicePort]) -> [Set; 2] {
+fn reject_sets(services: &[ServicePort], host_ip: Option<IpAddr>) -> [Set; 2] {
     let addresses = services
         .iter()
         .filter(|service| service.clients != NodePortClients::Pods)
@@ -287,10 +305,10 @@ fn reject_sets(services: &[ServicePort]) -> [Set; 2] {
     let addresses: BTreeSet<_> = addresses
         .map(|address| vec![Value::Address(IpAddr::V4(*address))])
         .collect();
-    // A port bound only on 127.0.0.1 may belong to another process on other addresses.
+    // A port bound only on some addresses may belong to another process on the others.
     let without_endpoints = services.iter().filter(|service| {
         service.endpoints.is_empty()
-            && !service.loopback
+            && limited_addresses(service, host_ip).is_none()
             && service.clients != NodePortClients::Pods
     });
     let without_endpoints: BTreeSet<_> = without_endpoints
@@ -489,11 +507,12 @@ mod tests {
             Some(pods),
             Some("orc-overlay"),
             &nodes,
+            None,
         )
         .to_string();
         assert_eq!(text, include_str!("../tests/services.golden.nft"));
         assert!(
-            render("orc_services", &[], None, None, &nodes)
+            render("orc_services", &[], None, None, &nodes, None)
                 .tables
                 .is_empty()
         );

@@ -65,7 +65,7 @@ pub fn probe() -> Result<Vec<FeatureProbe>> {
             from: Id::random(),
             to: Id::random(),
         };
-        let services = services::render("probe", &[service], None, None, &BTreeSet::new());
+        let services = services::render("probe", &[service], None, None, &BTreeSet::new(), None);
         let cuts = partition::render("probe", &BTreeSet::from([cut]));
         let outcome = |feature, module, requirement, result| FeatureProbe {
             feature,

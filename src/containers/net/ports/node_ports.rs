@@ -5,11 +5,12 @@
 //! relays the IPv6 clients that the rules cannot serve ([`crate::ports::relay`]).
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use orc_base::{Error, Result};
 use orc_host::network::cluster::{NodePortClients, ServicePort};
 
+use crate::cluster::services::limited_addresses;
 use crate::model::{Protocol, PublishedPort};
 use crate::ports::port::{self, Reservation};
 use crate::ports::relay::Relays;
@@ -23,7 +24,7 @@ pub(crate) struct NodePorts {
 
 struct BoundPort {
     port: PublishedPort,
-    relayed_from: Ipv6Addr,
+    second_address: IpAddr,
     _reservations: Vec<Reservation>,
     relays: Relays,
 }
@@ -56,6 +57,7 @@ impl NodePorts {
     pub(crate) fn reconcile<'s>(
         &mut self,
         services: impl IntoIterator<Item = &'s mut ServicePort>,
+        host_ip: Option<IpAddr>,
     ) -> Vec<Error> {
         let mut before = std::mem::take(&mut self.bound);
         let mut errors = Vec::new();
@@ -68,32 +70,23 @@ impl NodePorts {
             if self.bound.contains_key(&key) {
                 continue;
             }
+            let (address, second_address) = addresses(service, host_ip);
             let port = PublishedPort {
-                host_ip: if service.loopback {
-                    Ipv4Addr::LOCALHOST
-                } else {
-                    Ipv4Addr::UNSPECIFIED
-                }
-                .into(),
+                host_ip: address,
                 host_port: number,
                 container_port: service.port,
                 protocol: service.protocol,
             };
-            let relayed_from = if service.relays_ipv6 {
-                Ipv6Addr::UNSPECIFIED
-            } else {
-                Ipv6Addr::LOCALHOST
-            };
             // An earlier binding of this port on other addresses would conflict.
             let earlier = before.remove(&key).filter(|bound| {
-                (bound.port.host_ip, bound.relayed_from) == (port.host_ip, relayed_from)
+                (bound.port.host_ip, bound.second_address) == (port.host_ip, second_address)
             });
             let bound = match earlier {
                 _ if self.reserved.contains(&key) => Err(Error::conflict(format!(
                     "port {number} is reserved for the cluster"
                 ))),
                 Some(bound) => Ok(bound),
-                None => bind_port(port, relayed_from),
+                None => bind_port(port, second_address),
             };
             match bound {
                 Ok(bound) => drop(self.bound.insert(key, bound)),
@@ -107,21 +100,43 @@ impl NodePorts {
     }
 }
 
+/// The address that the node port is reported on, and a second one to reserve it on.
+fn addresses(service: &ServicePort, host_ip: Option<IpAddr>) -> (IpAddr, IpAddr) {
+    let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
+    let ipv6 = if service.relays_ipv6 {
+        Ipv6Addr::UNSPECIFIED
+    } else {
+        Ipv6Addr::LOCALHOST
+    };
+    let Some(limited) = limited_addresses(service, host_ip) else {
+        return (Ipv4Addr::UNSPECIFIED.into(), ipv6.into());
+    };
+    match limited.into_iter().find(|address| *address != loopback) {
+        Some(address) if address.is_ipv4() => (address, loopback),
+        Some(address) => (loopback, address),
+        None if service.loopback => (loopback, ipv6.into()),
+        None => (loopback, Ipv6Addr::LOCALHOST.into()),
+    }
+}
+
 /// Relayed clients are forwarded to 127.0.0.1, where the DNAT rules apply. IPv6 is skipped if the port is in use.
-fn bind_port(port: PublishedPort, relayed_from: Ipv6Addr) -> Result<BoundPort> {
+fn bind_port(port: PublishedPort, second_address: IpAddr) -> Result<BoundPort> {
     let port_on = |host_ip| PublishedPort {
         host_ip,
         container_port: port.host_port,
         ..port
     };
     let mut reservations = vec![port::reserve_exact(port_on(port.host_ip))?];
-    reservations.extend(port::reserve_exact(port_on(relayed_from.into())));
+    match port::reserve_exact(port_on(second_address)) {
+        Err(error) if second_address.is_ipv4() => return Err(error),
+        second => reservations.extend(second),
+    }
     let (relays, unrelayed) = Relays::start(reservations)?;
     relays.restrict(true);
     relays.set_targets(vec![Ipv4Addr::LOCALHOST.into()]);
     Ok(BoundPort {
         port,
-        relayed_from,
+        second_address,
         _reservations: unrelayed,
         relays,
     })
@@ -156,7 +171,7 @@ mod tests {
             };
             let mut ports = NodePorts::default();
             let mut services = [service(busy), service(free)];
-            let errors = ports.reconcile(&mut services);
+            let errors = ports.reconcile(&mut services, None);
             assert_eq!(errors.len(), 1);
             let pid = format!("(pid {})", std::process::id());
             assert!(errors[0].to_string().contains(&pid), "{errors:?}");
@@ -166,13 +181,13 @@ mod tests {
                 "the port must be reserved"
             );
             drop(listener);
-            assert!(ports.reconcile(&mut [service(busy)]).is_empty());
+            assert!(ports.reconcile(&mut [service(busy)], None).is_empty());
             assert!(
                 TcpListener::bind(("0.0.0.0", free)).is_ok(),
                 "the port must be released"
             );
             ports.reserved = vec![(Protocol::Tcp, busy)];
-            assert_eq!(ports.reconcile(&mut [service(busy)]).len(), 1);
+            assert_eq!(ports.reconcile(&mut [service(busy)], None).len(), 1);
             assert_eq!(ports.ports().count(), 0);
         });
     }

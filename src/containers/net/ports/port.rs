@@ -60,8 +60,8 @@ pub(crate) struct Reservation {
 /// How a container's ports are published when their spec has no host address.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PublishDefaults {
-    /// `0.0.0.0` means all IPv4 addresses.
-    pub(crate) host_ip: Ipv4Addr,
+    /// `0.0.0.0` means all addresses, and `::` all IPv6 addresses.
+    pub(crate) host_ip: IpAddr,
     /// Whether the container has an IPv6 address to forward to.
     pub(crate) ipv6: bool,
 }
@@ -69,9 +69,10 @@ pub(crate) struct PublishDefaults {
 impl PublishDefaults {
     fn host_addresses(self) -> Vec<IpAddr> {
         // A specific IPv4 address does not imply all IPv6 addresses.
-        match self.ipv6 && self.host_ip.is_unspecified() {
-            true => vec![self.host_ip.into(), Ipv6Addr::UNSPECIFIED.into()],
-            false => vec![self.host_ip.into()],
+        if self.ipv6 && self.host_ip == Ipv4Addr::UNSPECIFIED {
+            vec![self.host_ip, Ipv6Addr::UNSPECIFIED.into()]
+        } else {
+            vec![self.host_ip]
         }
     }
 }
@@ -283,11 +284,11 @@ mod tests {
     use crate::model::PortRange;
 
     const IPV4_ONLY: PublishDefaults = PublishDefaults {
-        host_ip: Ipv4Addr::UNSPECIFIED,
+        host_ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         ipv6: false,
     };
     const DUAL_STACK: PublishDefaults = PublishDefaults {
-        host_ip: Ipv4Addr::UNSPECIFIED,
+        host_ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         ipv6: true,
     };
 
@@ -446,7 +447,7 @@ mod tests {
             assert_eq!(error.kind(), Kind::Conflict);
             super::reserve_all(&[default_spec(Some(5000))], IPV4_ONLY, &[]).unwrap();
             let loopback_only = PublishDefaults {
-                host_ip: Ipv4Addr::LOCALHOST,
+                host_ip: Ipv4Addr::LOCALHOST.into(),
                 ipv6: true,
             };
             let reserved =

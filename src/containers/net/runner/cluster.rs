@@ -160,13 +160,23 @@ impl Runner {
         mut ipv4: Vec<ServicePort>,
         mut ipv6: Vec<ServicePort>,
     ) -> Result<Vec<Error>> {
+        let host_ip = self.settings.host_ip;
+        let key = |service: &ServicePort| (service.protocol, service.node_port);
+        let limited: BTreeSet<_> = ipv4
+            .iter()
+            .filter(|service| services::limited_addresses(service, host_ip).is_some())
+            .map(key)
+            .collect();
         // The daemon relays their IPv6 clients to 127.0.0.1.
-        for service in ipv6.iter_mut().filter(|service| service.loopback) {
-            service.node_port = None;
+        for service in &mut ipv6 {
+            if service.loopback || host_ip.is_some() && limited.contains(&key(service)) {
+                service.node_port = None;
+            }
         }
         let errors = {
             let _runtime = self.runtime.enter();
-            self.node_ports.reconcile(ipv4.iter_mut().chain(&mut ipv6))
+            self.node_ports
+                .reconcile(ipv4.iter_mut().chain(&mut ipv6), host_ip)
         };
         let services = Arc::new(Services {
             has_conflicts: services::has_conflicts(&ipv4) || services::has_conflicts(&ipv6),
@@ -466,7 +476,8 @@ impl Runner {
                 .filter(|endpoint| **endpoint == SocketAddrV4::new(local.gateway, rules::DNS_PORT))
                 .for_each(|endpoint| endpoint.set_port(local.dns_port));
         }
-        services::render(&table, &ports, cluster, interface.as_deref(), &self.nodes)
+        let (interface, host_ip) = (interface.as_deref(), self.settings.host_ip);
+        services::render(&table, &ports, cluster, interface, &self.nodes, host_ip)
     }
 
     pub(crate) fn set_partitions(&mut self, partitions: &BTreeSet<Partition>) -> Result<()> {
