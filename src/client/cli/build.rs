@@ -1,6 +1,7 @@
 //! `build`: turns the flags into a build request, runs it and exports the result.
 
 pub(crate) mod builder;
+pub(crate) mod builder_names;
 pub(crate) mod options;
 
 use std::collections::BTreeMap;

@@ -146,7 +146,7 @@ enum Command {
     #[command(subcommand)]
     Image(groups::Images),
     /// Manage builds and the build cache
-    #[command(subcommand, visible_alias = "buildx")]
+    #[command(visible_alias = "buildx")]
     Builder(crate::build::builder::Builder),
 
     /// Log in to a registry

@@ -14,6 +14,8 @@ use orc_deploy::programs::{PLUGIN_DIRS, is_executable};
 use orc_docker_api::version::{BUILDX, COMPOSE, equivalent};
 use serde_json::{Value, json};
 
+use crate::build::builder_names::BuilderNames;
+use crate::client_flags::variable;
 use crate::endpoint::DaemonEndpoint;
 
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,11 +81,29 @@ pub(crate) fn find(
     let (name, arguments) = matches.subcommand()?;
     let path = installed(endpoint).remove(name)?;
     let is_external = if name == "buildx" {
-        BUILDX_COMMANDS.contains(&arguments.get_one::<OsString>("")?.to_str()?)
+        let words = Vec::from_iter(arguments.get_many::<OsString>("")?.cloned());
+        BUILDX_COMMANDS.contains(
+            &without_created_builder(endpoint, &words)
+                .first()?
+                .to_str()?,
+        )
     } else {
         tree().find_subcommand(name).is_none()
     };
     is_external.then_some(path)
+}
+
+/// Docker's buildx does not know the names from `builder create`. Its default builder is the one that they stand for.
+fn without_created_builder(endpoint: &DaemonEndpoint, args: &[OsString]) -> Vec<OsString> {
+    let builders = BuilderNames::new(endpoint);
+    let is_created = |name: Option<&str>| name.is_some_and(|name| builders.is_created(name));
+    let (mut kept, mut rest) = (Vec::new(), args.iter().peekable());
+    while let Some(arg) = rest.next() {
+        let is_dropped = is_created(arg.to_str().and_then(|arg| arg.strip_prefix("--builder=")))
+            || arg == "--builder" && rest.next_if(|name| is_created(name.to_str())).is_some();
+        kept.extend((!is_dropped).then(|| arg.clone()));
+    }
+    kept
 }
 
 /// As in Docker, a plugin also gets the global flags.
@@ -91,8 +111,12 @@ pub(crate) async fn run(endpoint: &DaemonEndpoint, path: &Path, args: &[OsString
     metadata(path).await?;
     let mut command = Command::new(path);
     command
-        .args(&args[1..])
+        .args(without_created_builder(endpoint, &args[1..]))
         .env("DOCKER_CLI_PLUGIN_ORIGINAL_CLI_COMMAND", &args[0]);
+    if variable("BUILDX_BUILDER").is_some_and(|name| BuilderNames::new(endpoint).is_created(&name))
+    {
+        command.env_remove("BUILDX_BUILDER");
+    }
     if endpoint.context_name() == "default" {
         command.env("DOCKER_HOST", endpoint.context_endpoint("default")?.host);
     }

@@ -29,15 +29,7 @@ const COMMANDS: &[(&str, &str)] = &[
 ];
 
 /// The commands of the buildx plugin that `orc builder` lacks.
-const BUILDX: &[&str] = &[
-    "bake",
-    "create",
-    "dial-stdio",
-    "history",
-    "imagetools",
-    "rm",
-    "stop",
-];
+const BUILDX: &[&str] = &["bake", "dial-stdio", "history", "imagetools"];
 
 /// Each row has the commands, their unsupported flags, and the reason.
 const FLAGS: &[(&[&str], &[&str], &str)] = &[
