@@ -6,13 +6,14 @@
 //!
 //! 1. `cli`: the commands
 //! 2. this file, `autostart`, `helpers`: the entry points
-//! 3. `install`, `supervisor`
+//! 3. `as_docker`, `install`, `supervisor`
 //! 4. `systemd`
 //! 5. `config`
 //! 6. `ingress`, `references`
 //! 7. `rootless`, `log`
 //! 8. `process`, `socket`, `storage` and the rest, which import no other module of the daemon
 
+pub(crate) mod as_docker;
 pub(crate) mod autostart;
 mod check;
 pub(crate) mod cli;
@@ -117,6 +118,7 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
         tracing::warn!("{error}");
     }
     let socket = Socket::open(&config.engine.socket)?;
+    as_docker::restore_socket_link(&config.engine.socket);
     let unit = systemd::is_available().then_some(ContainersUnit(&dirs));
     let unit_cgroup = unit.as_ref().map(ContainersUnit::start).transpose()?;
     config.engine.starts_at_boot = is_service();

@@ -16,5 +16,5 @@ fn main() {
     #[cfg(all(target_os = "linux", feature = "daemon"))]
     daemon::helpers::run_if_requested(&words);
     orc_base::commit::set(env!("ORC_COMMIT"));
-    orc_cli::command::main(&words, &Local)
+    orc_cli::command::main(&orc_cli::docker_compose::expand(words), &Local)
 }

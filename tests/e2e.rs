@@ -2,6 +2,7 @@
 
 mod addressing;
 mod archive;
+mod as_docker;
 mod attach;
 mod attributes;
 mod autostart;

@@ -44,12 +44,7 @@ pub(crate) fn install() -> Result<Vec<String>> {
             path.display()
         ));
     }
-    let mut groupadd = Command::new("groupadd");
-    process::output(
-        groupadd
-            .env("PATH", PATH)
-            .args(["-f", "--system", socket::GROUP]),
-    )?;
+    create_group()?;
     for (name, text) in UNITS {
         let text = text.replace(PACKAGED_BINARY, &systemd::quote(&binary));
         warnings.extend(write_unit(name, &text)?);
@@ -67,6 +62,14 @@ pub(crate) fn install() -> Result<Vec<String>> {
     }
     control_service("restart")?;
     Ok(warnings)
+}
+
+pub(crate) fn create_group() -> Result<()> {
+    let mut groupadd = Command::new("groupadd");
+    groupadd
+        .env("PATH", PATH)
+        .args(["-f", "--system", socket::GROUP]);
+    process::output(&mut groupadd).map(drop)
 }
 
 /// Installs the rootless daemon as a service of the user's manager, and restarts it. Returns warnings.
@@ -112,12 +115,21 @@ fn user_unit() -> Result<PathBuf> {
     Ok(paths::config_home()?.join("systemd/user").join(SERVICE))
 }
 
-fn check_user() -> Result<()> {
-    if !systemd::uses_user_manager() {
-        return Err(Error::invalid(
+/// Fails unless the caller is root, or an ordinary user with `--user`.
+pub(crate) fn check_caller(is_user: bool) -> Result<()> {
+    match (is_user, systemd::uses_user_manager()) {
+        (true, false) => Err(Error::invalid(
             "`--user` is for a rootless daemon: run it without sudo",
-        ));
+        )),
+        (false, true) => Err(Error::denied(
+            "only root can manage the system's service: use sudo, or `--user` for a rootless daemon",
+        )),
+        _ => Ok(()),
     }
+}
+
+fn check_user() -> Result<()> {
+    check_caller(true)?;
     systemctl(&["show-environment"])
         .map(drop)
         .context(|| "connect to your systemd user manager: log in without su or sudo")
@@ -256,9 +268,11 @@ pub(crate) fn is_installed(socket: &Path) -> bool {
     } else {
         socket == Dirs::default().socket()
     };
-    is_default
-        && systemctl(&["is-enabled", SERVICE]).is_ok()
-        && sd_notify::booted().unwrap_or(false)
+    is_default && systemctl(&["is-enabled", SERVICE]).is_ok() && has_systemd()
+}
+
+pub(crate) fn has_systemd() -> bool {
+    sd_notify::booted().unwrap_or(false)
 }
 
 /// Starts or restarts the service and waits until it is ready.
@@ -274,12 +288,8 @@ fn is_loaded(unit: &str) -> bool {
 }
 
 fn check_host() -> Result<()> {
-    if !rustix::process::geteuid().is_root() {
-        return Err(Error::denied(
-            "only root can manage the system's service: use sudo, or `--user` for a rootless daemon",
-        ));
-    }
-    if !sd_notify::booted().unwrap_or(false) {
+    check_caller(false)?;
+    if !has_systemd() {
         return Err(Error::unsupported(
             "this host does not run systemd: configure its init system to run `orc daemon run` at boot",
         ));

@@ -5,7 +5,8 @@ use orc_transcript::Shell;
 use super::examples::{example, example_steps};
 use crate::support::lab::Lab;
 
-const LOGIN_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/isolation/login.sh");
+pub(super) const LOGIN_SCRIPT: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/isolation/login.sh");
 const ROOT_SHELL: &[&str] = &["bash"];
 pub(super) const USER_SHELL: &[&str] = &["unshare", "--mount", LOGIN_SCRIPT];
 const BARE_USER_SHELL: &[&str] = &["unshare", "--mount", LOGIN_SCRIPT, "bare"];

@@ -131,6 +131,11 @@ pub trait LocalDaemon: Debug + Sync {
         Ok(Vec::new())
     }
 
+    /// The `doctor` checks of `system install --as-docker`, given the address that Docker's clients would use.
+    fn check_as_docker(&self, _: &DaemonEndpoint, _: Option<&str>) -> Vec<Check> {
+        Vec::new()
+    }
+
     /// The `doctor` checks of this host before it joins a cluster.
     fn check_cluster_ports(&self) -> Vec<Check> {
         Vec::new()

@@ -22,6 +22,7 @@ mod container;
 mod context;
 mod context_group;
 mod deadline;
+pub mod docker_compose;
 mod dockerd;
 pub mod endpoint;
 mod env_files;

@@ -28,6 +28,7 @@ mod stdio;
 mod system;
 mod volume;
 
+pub use crate::config::api_socket::DOCKER_SOCKET_TARGET;
 pub use crate::container::log_changes::{LogChange, LogCursor};
 pub use crate::engine::{Engine, Options};
 pub use crate::options::{DefaultLimits, HostChecks, IsolationOptions};

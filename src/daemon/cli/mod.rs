@@ -35,7 +35,7 @@ enum System {
     /// Run the daemon as a systemd service that starts at boot, and create the group `orc`
     Install(install::Install),
     /// Stop all containers and remove the systemd service; data is kept
-    Uninstall(install::Scope),
+    Uninstall(install::Uninstall),
 }
 
 /// The daemon that is built into this binary.
@@ -83,6 +83,10 @@ impl LocalDaemon for Builtin {
         doctor::host_checks(&Settings(endpoint.clone()), now)
     }
 
+    fn check_as_docker(&self, endpoint: &DaemonEndpoint, docker_host: Option<&str>) -> Vec<Check> {
+        doctor::as_docker_checks(&Settings(endpoint.clone()), docker_host)
+    }
+
     fn check_cluster_ports(&self) -> Vec<Check> {
         doctor::cluster_port_checks().into()
     }
@@ -109,7 +113,7 @@ fn run_top_level(matches: &ArgMatches, endpoint: DaemonEndpoint) -> Outcome {
 fn run_system(matches: &ArgMatches, endpoint: &DaemonEndpoint) -> Outcome {
     match from_matches(matches)? {
         System::Install(flags) => block_on(install::install(&flags, endpoint)),
-        System::Uninstall(scope) => install::uninstall(&scope, endpoint),
+        System::Uninstall(flags) => install::uninstall(&flags, endpoint),
     }
 }
 

@@ -14,9 +14,13 @@ fn env_path(name: &str) -> Option<PathBuf> {
         .filter(|path| path.is_absolute())
 }
 
+pub(crate) fn home() -> Result<PathBuf> {
+    env_path("HOME")
+        .ok_or_else(|| Error::invalid("cannot locate the rootless daemon's files: set HOME"))
+}
+
 fn xdg_dir(name: &str, default: &str) -> Result<PathBuf> {
-    let path = env_path(name).or_else(|| Some(env_path("HOME")?.join(default)));
-    path.ok_or_else(|| Error::invalid("cannot locate the rootless daemon's files: set HOME"))
+    env_path(name).map_or_else(|| Ok(home()?.join(default)), Ok)
 }
 
 /// `XDG_CONFIG_HOME`.

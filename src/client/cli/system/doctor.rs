@@ -23,10 +23,19 @@ pub(crate) struct Doctor {}
 impl Doctor {
     /// Exits with 1 if a check fails, meaning that containers would not work or that a part of orc does not respond.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let checks = match daemon_checks(session).await {
+        let mut checks = match daemon_checks(session).await {
             Ok(checks) => checks,
             Err(error) => offline_checks(session, error)?,
         };
+        let endpoint = &session.endpoint;
+        if matches!(endpoint.remote(), Ok(None)) {
+            let docker_host = crate::dockerd::endpoint(None).map(|found| found.host).ok();
+            checks.extend(
+                endpoint
+                    .local
+                    .check_as_docker(endpoint, docker_host.as_deref()),
+            );
+        }
         for Check {
             name,
             status,

@@ -1,7 +1,6 @@
 //! The engine's API socket inside containers.
 //!
-//! A bind mount of Docker's socket path reaches orc unless another engine listens there. orc creates
-//! nothing at that path on the host, so Docker can still be installed later.
+//! A bind mount of Docker's socket path reaches this daemon unless another engine listens there.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -16,10 +15,18 @@ use crate::core::{Core, blocking};
 
 /// The default socket path of Docker clients.
 pub(crate) const DOCKER_SOCKET: &str = "/var/run/docker.sock";
+/// What `orc system install --as-docker` links that path to.
+pub const DOCKER_SOCKET_TARGET: &str = "orc/orc.sock";
 
 /// The host path to mount for a bind source.
 pub(crate) fn resolve<'a>(source: &'a Path, orc_socket: &'a Path) -> &'a Path {
-    if is_docker_path(source) && !is_listening(source) {
+    // The link leads to the system's daemon, which the containers of a rootless one must not get.
+    let is_own_link = || {
+        source
+            .read_link()
+            .is_ok_and(|to| to == Path::new(DOCKER_SOCKET_TARGET))
+    };
+    if is_docker_path(source) && (is_own_link() || !is_listening(source)) {
         orc_socket
     } else {
         source
