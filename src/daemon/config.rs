@@ -93,6 +93,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("registry-mirrors", r#"["https://mirror.example"]"#),
     ("runtimes", r#"{"runsc": {"path": "/usr/bin/runsc"}}"#),
     ("selinux-enabled", "true"),
+    ("service-names", "true"),
     ("unpack-limits", r#"{"ratio": 1000}"#),
 ];
 
@@ -178,6 +179,7 @@ impl Config {
         if keys.get("debug") == Some(&Value::Bool(true)) {
             config.log_level = "debug";
         }
+        config.ingress.has_service_names = keys.get("service-names") == Some(&Value::Bool(true));
         Ok(config)
     }
 
@@ -266,6 +268,8 @@ impl Config {
                 .try_for_each(|url| engine.registries.add_hub_mirror(url))?,
             "runtimes" => engine.isolation.runtimes = runtimes(value, &mut self.warnings)?,
             "selinux-enabled" => engine.isolation.selinux = Some(deserialize(value)?),
+            // Applied last, because `ingress` replaces what holds it.
+            "service-names" => deserialize::<bool>(value).map(drop)?,
             "unpack-limits" => engine.unpack_limits = Limits::from_json(value)?,
             _ if IGNORED.contains(&key) => self
                 .warnings

@@ -1,5 +1,8 @@
 //! Connects the ingress to the daemon: its settings, the proxy's process and the packet filter.
 
+mod listeners;
+
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::os::unix::ffi::OsStrExt as _;
@@ -18,7 +21,7 @@ use orc_host::ingress::table::ListenerKind;
 use orc_host::stream::Stream;
 use orc_host::swarm::{LocalState, Membership as _};
 use orc_host::system::proxy::Proxies;
-use orc_ingress::{CertificateStore, HostIngress, HostSystem, Redirect};
+use orc_ingress::{CertificateStore, HostIngress, HostSystem, ListenerQuery, Redirect};
 use orc_membership::Member;
 use orc_net::intercept::{InterceptedNetwork, Interceptor};
 use orc_registry::client::proxy;
@@ -33,6 +36,8 @@ const SELF_EXE: &str = "/proc/self/exe";
 pub(crate) struct Settings {
     listen: Listen,
     config: orc_ingress::Config,
+    /// The key `service-names`, which is outside the section.
+    pub(super) has_service_names: bool,
 }
 
 /// Where the proxy listens.
@@ -133,7 +138,11 @@ impl Settings {
                 "federation belongs in the annotation orc.dev/ingress of a cluster's IngressClass",
             ));
         }
-        Ok(Self { listen, config })
+        Ok(Self {
+            listen,
+            config,
+            has_service_names: false,
+        })
     }
 
     pub(super) fn open(
@@ -146,6 +155,7 @@ impl Settings {
     ) -> Arc<HostIngress> {
         let daemon = Daemon {
             listen: self.listen,
+            has_service_names: self.has_service_names,
             engine: engine.clone(),
             cgroup,
             access_log: dirs.data().join("ingress/access.log"),
@@ -153,19 +163,29 @@ impl Settings {
             interceptor: Mutex::new(Interceptor::new(tag)),
             member,
         };
-        HostIngress::open(
-            dirs,
-            self.config,
-            engine,
-            Box::new(daemon),
-            Arc::new(SystemClock),
-        )
+        let (system, clock) = (Box::new(daemon), Arc::new(SystemClock));
+        let named = self.has_service_names.then(|| engine.clone());
+        let ingress = HostIngress::open(dirs, self.config, engine, system, clock);
+        if let Some(engine) = named {
+            // The routes own the engine.
+            let routes = Arc::downgrade(&ingress);
+            engine.net().port_claims.on_claim(Box::new(move |ports| {
+                let routes = routes.upgrade();
+                Box::pin(async move {
+                    if let Some(routes) = routes {
+                        routes.release_ports(&ports).await;
+                    }
+                })
+            }));
+        }
+        ingress
     }
 }
 
 struct Daemon {
     engine: Arc<Engine>,
     listen: Listen,
+    has_service_names: bool,
     /// The proxy's cgroup, which is outside the daemon's systemd unit.
     cgroup: Option<String>,
     /// The namespace of a rootless daemon's bridges.
@@ -248,6 +268,25 @@ impl HostSystem for Daemon {
 
     fn address(&self) -> IpAddr {
         self.listen.address.unwrap_or([0, 0, 0, 0].into())
+    }
+
+    fn name_ports(&self) -> Option<[Option<u16>; 2]> {
+        // Without root, routes use 8080 and 8443, which the user's own servers are likely to need.
+        self.has_service_names.then(|| {
+            let standard = |port| may_bind_low_ports().then_some(port);
+            [
+                self.listen.http_port.or_else(|| standard(80)),
+                self.listen.https_port.or_else(|| standard(443)),
+            ]
+        })
+    }
+
+    fn claimed_ports(&self) -> BTreeSet<u16> {
+        self.engine.net().claimed_ports()
+    }
+
+    fn listeners(&self, namespace: &Path, guest: Option<i32>) -> Result<ListenerQuery> {
+        listeners::query(namespace, guest)
     }
 
     async fn blocked_ports(&self, ports: &[u16]) -> Result<Vec<u16>> {

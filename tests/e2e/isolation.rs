@@ -122,6 +122,21 @@ fn rootless() {
     );
 }
 
+const NAMES: [&str; 2] = [
+    include_str!("names/host.txt"),
+    include_str!("names/services.txt"),
+];
+
+#[test]
+fn the_host_and_services_have_names() {
+    replay("names", ROOT_SHELL, &NAMES);
+}
+
+#[test]
+fn the_host_and_services_have_names_rootless() {
+    replay("names-rootless", USER_SHELL, &NAMES);
+}
+
 #[test]
 fn old_code_is_named_rootless() {
     let texts = [

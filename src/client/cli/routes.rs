@@ -1,7 +1,7 @@
 //! `orc route`: lists HTTP routes and prints the certificates of the local CAs.
 
 use clap::Subcommand;
-use orc_base::Error;
+use orc_base::{Error, Kind};
 use orc_commands::exit::{OK, Outcome};
 use orc_deploy::routes;
 use orc_host::ingress::{Ingress as _, RouteStatus};
@@ -36,14 +36,18 @@ pub(crate) enum Routes {
 
 impl Routes {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let report = session
-            .client()
-            .await?
-            .routes(matches!(self, Self::Ca))
-            .await?;
+        let client = session.client().await?;
+        let mut report = client.routes(matches!(self, Self::Ca)).await?;
         match self {
             Self::Ls { format } => {
                 let format = format.parse()?;
+                match client.service_names().await {
+                    Ok(names) => report.routes.extend(names.routes),
+                    // The daemon is older, or the report already says what is wrong with its proxy.
+                    Err(error)
+                        if error.kind() == Kind::Unsupported || !report.problems.is_empty() => {}
+                    Err(error) => return Err(error.into()),
+                }
                 out::warnings(&report.warnings);
                 let is_table = matches!(format, Format::Table);
                 let is_narrow = is_terminal_too_narrow(&report.routes);

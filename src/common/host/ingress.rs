@@ -14,5 +14,5 @@ pub mod traffic;
 pub use crate::ingress::api::{
     CanaryState, CertificateHandover, CertificateState, ClusterRoutes, Ingress, LocalIngress,
     RouteChanges, RouteReport, RouteStatus, RoutedService, RoutingProblem, STALLED_PROXY,
-    ServiceRoutes, SyncReply, SyncRequest, refused_port_message,
+    ServiceNames, ServiceRoutes, SyncReply, SyncRequest, refused_port_message,
 };

@@ -1,6 +1,7 @@
 //! Connections to a Compose project's ports through the API, for `orc compose forward`.
 //!
-//! A client names a port of the project, never an address: the daemon connects only to what it publishes itself.
+//! A client names a port of the project, never an address: the daemon connects only to what it publishes itself,
+//! or from inside one of the project's containers.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +32,12 @@ pub enum Destination {
         /// The service's name in the project.
         service: String,
         port: PublishedPort,
+    },
+    /// Any TCP port inside a running replica.
+    Service {
+        /// The service's name in the project.
+        service: String,
+        port: u16,
     },
     /// The HTTP port of the proxy that serves routes.
     Http,

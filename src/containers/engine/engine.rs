@@ -260,6 +260,7 @@ impl Engine {
             "log watch",
             supervise("log-watch", move || tails.clone().run()),
         );
+        crate::network::host_names::serve(&core).await?;
         cluster::prepare(&core).await;
         recover(&core).await?;
         overlays::publish(&core).await?;

@@ -541,6 +541,11 @@ impl orc_host::Sandboxes for Engine {
         blocking(move || core.images.snapshot_store().remove_kept(&name)).await
     }
 
+    async fn connect_to_container(&self, name: &str, port: u16) -> Result<Box<dyn Connection>> {
+        let stream = crate::network::forward::connect(&self.core, name, port).await?;
+        Ok(Box::new(stream))
+    }
+
     async fn connect_to_sandbox(
         &self,
         name: &str,

@@ -32,6 +32,7 @@ use crate::dns::cluster::ClusterNames;
 use crate::dns::forward::Forwarder;
 use crate::dns::listeners::Listeners;
 use crate::dns::resolv::ResolvConf;
+use crate::dns::zone::HostLookup;
 use crate::driver::EndpointTarget;
 use crate::driver::bridge::{BridgeDriver, restore_container_end};
 use crate::firewall::host::HostAccess;
@@ -40,8 +41,10 @@ use crate::firewall::{self, forwarding};
 use crate::kernel::netns;
 use crate::kernel::watch::{Watch, WatchEvent};
 use crate::model::{
-    AttachRequest, Endpoint, EndpointSpec, Network, NetworkSpec, PublishedPort, Sandbox,
+    AttachRequest, Endpoint, EndpointSpec, Network, NetworkSpec, PortRange, Protocol,
+    PublishedPort, Sandbox,
 };
+use crate::ports::claims::PortClaims;
 use crate::registry::Registry;
 use crate::runner::{Runner, Settings};
 use crate::worker::Worker;
@@ -56,6 +59,18 @@ const WIREGUARD_RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a process in a container may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Connects to `address` from the network namespace at `path`.
+pub async fn dial_from_namespace(path: PathBuf, address: SocketAddr) -> Result<TcpStream> {
+    let create_socket = move || netns::tcp_socket(netns::open(&path)?.as_fd(), address);
+    let socket = TcpSocket::from_std_stream(blocking(create_socket).await?.into());
+    // A connect blocks only if the listener's backlog is full.
+    tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(address))
+        .await
+        .map_err(|_| Error::timeout("connection timed out"))
+        .and_then(|connected| Ok(connected?))
+        .context(|| format!("connect to port {}", address.port()))
+}
 
 /// The network settings of a daemon.
 #[derive(Debug, Clone)]
@@ -126,6 +141,7 @@ pub struct Net {
     pub(crate) worker: Worker<Runner>,
     pub(crate) firewall: Worker<HostFirewall>,
     registry: Arc<RwLock<Registry>>,
+    pub port_claims: PortClaims,
     config: Config,
     _tasks: Tasks,
 }
@@ -200,6 +216,7 @@ impl Net {
             worker,
             firewall,
             registry,
+            port_claims: PortClaims::default(),
             config,
             _tasks: tasks,
         })
@@ -330,23 +347,37 @@ impl Net {
         ip: Ipv4Addr,
         port: u16,
     ) -> Result<TcpStream> {
-        let path = self.namespace_path(container);
-        let create_socket = move || {
-            let namespace = netns::open(&path)?;
-            netns::tcp_socket(namespace.as_fd())
-        };
-        let socket = TcpSocket::from_std_stream(blocking(create_socket).await?.into());
-        let address = SocketAddr::from((ip, port));
-        // A connect blocks only if the listener's backlog is full.
-        tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(address))
+        dial_from_namespace(self.namespace_path(container), (ip, port).into()).await
+    }
+
+    /// Has the DNS server answer the names of the host with what `lookup` returns.
+    pub async fn set_host_lookup(&self, lookup: HostLookup) -> Result<()> {
+        self.worker
+            .run(move |runner| {
+                runner.set_host_lookup(lookup);
+                Ok(())
+            })
             .await
-            .map_err(|_| Error::timeout("connection timed out"))
-            .and_then(|connected| Ok(connected?))
-            .context(|| format!("connect to port {port}"))
+    }
+
+    /// The TCP ports of the host that are published, or about to be.
+    pub fn claimed_ports(&self) -> BTreeSet<u16> {
+        let mut all = self.port_claims.current();
+        for sandbox in self.registry().sandboxes.values() {
+            let ports = sandbox.ports.iter();
+            let tcp = ports.filter(|port| port.protocol == Protocol::Tcp);
+            all.extend(tcp.map(|port| port.host_port));
+        }
+        all
     }
 
     /// Connects a container to its networks, publishes its ports and registers its DNS names, all or nothing.
     pub async fn attach(&self, request: AttachRequest) -> Result<Sandbox> {
+        let tcp = (request.ports.iter()).filter(|port| port.protocol == Protocol::Tcp);
+        let ranges = Vec::from_iter(tcp.filter_map(|port| port.host_port));
+        self.port_claims
+            .claim(ranges.into_iter().flat_map(PortRange::ports).collect())
+            .await;
         self.worker.run(move |runner| runner.attach(&request)).await
     }
 
@@ -549,6 +580,9 @@ impl Net {
         ipv4: Vec<ServicePort>,
         ipv6: Vec<ServicePort>,
     ) -> Result<Vec<Error>> {
+        let tcp = ipv4.iter().filter(|port| port.protocol == Protocol::Tcp);
+        let node_ports = tcp.filter_map(|port| port.node_port).collect();
+        self.port_claims.set_node_ports(node_ports).await;
         self.worker
             .run(move |runner| runner.set_services(ipv4, ipv6))
             .await

@@ -7,7 +7,7 @@ use std::time::Duration;
 use orc_base::{Error, Result};
 use orc_compose::job::notice::{Notice, Report};
 use orc_compose::state::names;
-use orc_host::ingress::CertificateState;
+use orc_host::ingress::{CertificateState, ServiceNames};
 use orc_host::network::PublishedPort;
 use orc_swarm::served_routes::{ServiceRoutes, project_routes};
 use tokio::time::Instant;
@@ -89,6 +89,7 @@ async fn try_report(context: &ProjectContext<'_>, timeout: Duration) -> Result<(
             ));
         }
     }
+    rows.extend(service_names(context, timeout).await);
     rows.extend(published_ports(context).await?);
     rows.sort_by(|a, b| a.0.cmp(&b.0));
     if !rows.is_empty() {
@@ -103,6 +104,40 @@ async fn try_report(context: &ProjectContext<'_>, timeout: Duration) -> Result<(
         context.report_blocked_ports(|port| port.proxy).await;
     }
     Ok(())
+}
+
+/// Pairs of a service and the URLs of its name below `localhost`.
+async fn service_names(context: &ProjectContext<'_>, timeout: Duration) -> Vec<(String, String)> {
+    let Some(ingress) = context.world.host.ingress() else {
+        return Vec::new();
+    };
+    let prefix = format!("{}/", context.project.name);
+    let deadline = Instant::now() + timeout;
+    let names = loop {
+        let names = ingress.service_names().await.unwrap_or_else(|error| {
+            context.warn(&format!("cannot list the services' names: {error}"));
+            ServiceNames::default()
+        });
+        if Instant::now() >= deadline || !names.pending.iter().any(|name| name.starts_with(&prefix))
+        {
+            break names;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    let mut rows = Vec::new();
+    for route in &names.routes {
+        let Some(service) = route.name.strip_prefix(&prefix) else {
+            continue;
+        };
+        for error in &route.errors {
+            context.warn(&format!("name of {service}: {error}"));
+        }
+        if !route.urls.is_empty() {
+            let notes = String::from_iter(route.notes.iter().map(|note| format!(" ({note})")));
+            rows.push((service.to_owned(), route.urls.join(", ") + &notes));
+        }
+    }
+    rows
 }
 
 fn describe(state: &CertificateState) -> &'static str {

@@ -163,6 +163,11 @@ impl<'a> Builder<'a> {
         push_unique(&mut self.status(name).notes, message.to_owned());
     }
 
+    /// The routes that have been added.
+    pub(crate) fn routes(&self) -> &[Route] {
+        &self.table.routes
+    }
+
     /// The route that was added with exactly this matcher.
     pub fn route_for(&self, matcher: &Matcher) -> Option<&Route> {
         self.claims.get(matcher)?;

@@ -27,5 +27,7 @@ pub use crate::certificates::{
 };
 pub use crate::config::Config;
 pub use crate::federation::FederationController;
-pub use crate::local::{HostIngress, HostSystem, Redirect, hook_directory, host_vault};
+pub use crate::local::{
+    HostIngress, HostSystem, ListenerQuery, Redirect, hook_directory, host_vault,
+};
 pub use crate::plain_http::PlainHttp;

@@ -5,6 +5,7 @@ mod containers;
 mod controller;
 mod handover;
 mod hosts;
+mod names;
 mod ports;
 mod proxy;
 mod rollout;
@@ -16,4 +17,4 @@ mod watchdog;
 
 pub use crate::local::controller::HostIngress;
 pub use crate::local::store::{hook_directory, host_vault};
-pub use crate::local::system::{HostSystem, Redirect};
+pub use crate::local::system::{HostSystem, ListenerQuery, Redirect};

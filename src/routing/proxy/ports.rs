@@ -47,6 +47,8 @@ pub(crate) struct Ports {
     /// Bound but not listening: keeps the kernel from giving the internal port away while it is closed.
     reservation: Option<TcpSocket>,
     pub(crate) errors: Vec<String>,
+    /// The outcome of [`RouteTable::loopback_ports`].
+    pub(crate) loopback: Vec<(ListenerKind, u16)>,
 }
 
 impl Ports {
@@ -59,6 +61,7 @@ impl Ports {
             internal_port,
             reservation: None,
             errors: Vec::new(),
+            loopback: Vec::new(),
         })
     }
 
@@ -68,21 +71,30 @@ impl Ports {
             .filter_map(|socket| TcpListener::from_std(socket.into()).ok())
             .filter_map(|listener| Some((listener.local_addr().ok()?, listener)))
             .collect();
+        let declared = || table.routes.iter().filter(|route| !route.is_implicit);
         let needed = |port| match port {
             Port::Http if !table.challenges.is_empty() => true,
-            Port::Internal if !table.routes.is_empty() && orc_base::bridge_net::is_separate() => {
-                true
-            }
-            _ => table
-                .routes
-                .iter()
-                .any(|route| match route.matcher.listener {
-                    ListenerKind::Http => port == Port::Http,
-                    ListenerKind::Https => port == Port::Https,
-                    ListenerKind::Internal(_) => port == Port::Internal,
-                }),
+            Port::Internal if orc_base::bridge_net::is_separate() => declared().next().is_some(),
+            _ => declared().any(|route| port_of(&route.matcher.listener) == port),
         };
-        self.close(|port| !needed(port)).await;
+        let public: Vec<(Port, SocketAddr)> = [Port::Http, Port::Https]
+            .into_iter()
+            .filter(|&port| needed(port))
+            .flat_map(|port| self.addresses(port).into_iter().map(move |at| (port, at)))
+            .collect();
+        // A listener on loopback would keep the one on all addresses from opening.
+        let is_public =
+            |number| (public.iter()).any(|(_, at)| at.port() == number && serves_loopback(*at));
+        let is_candidate = |port, number| {
+            let mut entries = table.loopback_ports.iter();
+            entries.any(|(kind, numbers)| port_of(kind) == port && numbers.contains(&number))
+        };
+        self.close(|port, at| match port {
+            Port::Internal => !needed(port),
+            _ if public.contains(&(port, at)) => false,
+            _ => !at.ip().is_loopback() || !is_candidate(port, at.port()) || is_public(at.port()),
+        })
+        .await;
         if self.reservation.is_none() && (self.internal_port != 0 || needed(Port::Internal)) {
             self.reservation = bind(Port::Internal, self.addresses(Port::Internal)[0]).ok();
             if let Some(Ok(address)) = self.reservation.as_ref().map(TcpSocket::local_addr) {
@@ -112,6 +124,45 @@ impl Ports {
                 }
             }
         }
+        self.loopback.clear();
+        for (kind, numbers) in &table.loopback_ports {
+            let (port, mut numbers) = (port_of(kind), numbers.iter().copied());
+            let is_open = |number: &u16| {
+                let mut open = self.open.keys();
+                open.any(|key| key.0 == port && key.1.port() == *number && serves_loopback(key.1))
+            };
+            let number = numbers.clone().find(is_open).or_else(|| {
+                numbers.find(|&number| {
+                    !is_public(number) && self.open_loopback(port, number, &mut inherited).is_ok()
+                })
+            });
+            self.loopback
+                .extend(number.map(|number| (kind.clone(), number)));
+        }
+    }
+
+    /// Opens both families or neither, because a client may choose either.
+    fn open_loopback(
+        &mut self,
+        port: Port,
+        number: u16,
+        inherited: &mut BTreeMap<SocketAddr, TcpListener>,
+    ) -> std::io::Result<()> {
+        let mut listeners = Vec::new();
+        for ip in [IpAddr::V4(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
+            let address = SocketAddr::new(ip, number);
+            match inherited
+                .remove(&address)
+                .map_or_else(|| listen(port, address), Ok)
+            {
+                Err(error) if ip.is_ipv6() && lacks_ipv6(&error) => {}
+                listener => listeners.push((address, listener?)),
+            }
+        }
+        for (address, listener) in listeners {
+            self.accept(port, address, listener);
+        }
+        Ok(())
     }
 
     fn addresses(&self, port: Port) -> Vec<SocketAddr> {
@@ -142,10 +193,10 @@ impl Ports {
     }
 
     /// Returns when the listening sockets are closed. Their connections stay open.
-    pub(crate) async fn close(&mut self, predicate: impl Fn(Port) -> bool) {
+    pub(crate) async fn close(&mut self, predicate: impl Fn(Port, SocketAddr) -> bool) {
         let closed: Vec<_> = self
             .open
-            .extract_if(.., |key, _| predicate(key.0))
+            .extract_if(.., |key, _| predicate(key.0, key.1))
             .collect();
         for (_, (_, task)) in closed {
             task.abort();
@@ -160,6 +211,18 @@ impl Ports {
     pub(crate) fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.open.values().map(|(listener, _)| listener.as_fd())
     }
+}
+
+fn port_of(listener: &ListenerKind) -> Port {
+    match listener {
+        ListenerKind::Http => Port::Http,
+        ListenerKind::Https => Port::Https,
+        ListenerKind::Internal(_) => Port::Internal,
+    }
+}
+
+fn serves_loopback(address: SocketAddr) -> bool {
+    address.ip().is_unspecified() || address.ip().is_loopback()
 }
 
 fn lacks_ipv6(error: &std::io::Error) -> bool {

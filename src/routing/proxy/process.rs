@@ -136,7 +136,7 @@ pub(crate) async fn serve(
         }
     };
 
-    process.ports.close(|_| true).await;
+    process.ports.close(|_, _| true).await;
     drop((process.control, process.sessions));
     if let Some(mut stream) = stop_request {
         let _ = protocol::reply(&mut stream, ()).await;
@@ -227,6 +227,7 @@ impl Process {
         let ports = &self.ports;
         Traffic {
             port_errors: ports.errors.clone(),
+            loopback_ports: ports.loopback.clone(),
             internal_port: ports.is_open(Port::Internal).then_some(ports.internal_port),
             ..self.state.table().traffic()
         }

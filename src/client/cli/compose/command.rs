@@ -94,7 +94,7 @@ enum ComposeCommand {
     Data(data::Data),
     /// Print the host address of a service's published port
     Port(status::PortCommand),
-    /// Forward the project's published ports and routes to localhost
+    /// Forward the project's ports and routes to localhost
     Forward(forward::Forward),
     /// Show the processes running in the project's containers
     Top(status::Top),

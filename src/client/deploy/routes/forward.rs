@@ -1,4 +1,4 @@
-//! `compose forward`: listens locally for a project's published ports and routes, and tunnels each connection
+//! `compose forward`: listens locally for a project's ports and routes, and tunnels each connection
 //! through the daemon's API.
 //!
 //! A listener stays open until the command exits, so a printed address remains valid across a redeploy.
@@ -6,17 +6,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU16;
+use std::str::FromStr;
 use std::time::Duration;
 
 use orc_base::{Context, Error, Result, server};
 use orc_docker_api::Client;
 use orc_docker_api::forward::{Destination, Ports, PublishedPort, splice};
+use orc_host::network::Protocol;
 use orc_swarm::served_routes as routes;
 use orc_terminal::{escape, out};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::connection::Connection;
+use crate::containers;
+use crate::context::ProjectContext;
 use crate::scoped::check::require_socket;
 
 /// How often the project is checked for new ports and routes.
@@ -31,32 +36,107 @@ const FIRST_UNPRIVILEGED: u16 = 1024;
 /// Windows takes seconds to report a closed port, but every system accepts a local connection at once.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Forwards the ports and routes of `services`, or of all, until it is dropped.
+/// `SERVICE`, `SERVICE:PORT` or `LOCAL_PORT:SERVICE:PORT`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Selection {
+    pub service: String,
+    port: Option<u16>,
+    local_port: Option<u16>,
+}
+
+impl FromStr for Selection {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let invalid = || {
+            Error::invalid(
+                "use SERVICE, SERVICE:PORT or LOCAL_PORT:SERVICE:PORT with TCP ports from 1 to 65535, as in `db:5432`",
+            )
+        };
+        let number = |text: &str| {
+            text.parse::<NonZeroU16>()
+                .map(u16::from)
+                .map_err(|_| invalid())
+        };
+        let (local_port, service, port) = match text.split(':').collect::<Vec<_>>()[..] {
+            [service] => (None, service, None),
+            [service, port] => (None, service, Some(number(port)?)),
+            [local, service, port] => (Some(number(local)?), service, Some(number(port)?)),
+            _ => return Err(invalid()),
+        };
+        // As in `db 5432` or `db 15432:5432`, which is how kubectl takes a port.
+        if service.bytes().all(|byte| byte.is_ascii_digit()) && local_port.is_none() {
+            return Err(invalid());
+        }
+        Ok(Self {
+            service: service.to_owned(),
+            port,
+            local_port,
+        })
+    }
+}
+
+/// Rejects what can be rejected without the project.
+pub fn check(connection: &dyn Connection, selected: &[Selection], address: IpAddr) -> Result<()> {
+    require_socket(connection, "`forward`")?;
+    if !address.is_loopback() && selected.iter().any(|selection| selection.port.is_some()) {
+        return Err(Error::invalid(
+            "SERVICE:PORT is forwarded only to a loopback address: remove `--address`, or publish the port",
+        ));
+    }
+    Ok(())
+}
+
+/// Forwards what is `selected`, or all published ports and routes, until it is dropped.
 pub async fn run(
-    connection: &dyn Connection,
+    context: &ProjectContext<'_>,
     client: &Client,
-    project: &str,
-    services: &[String],
+    selected: &[Selection],
     address: IpAddr,
 ) -> Result<Infallible> {
-    require_socket(connection, "`forward`")?;
+    let project = context.project.name.as_str();
+    let mut services = Vec::new();
+    for Selection { service, port, .. } in selected {
+        containers::check_service(context.project, service)?;
+        match port {
+            Some(_) => drop(containers::replica(context, service, 0).await?),
+            None => services.push(service.clone()),
+        }
+    }
     let mut forwarder = Forwarder {
         client,
         project,
-        services,
+        services: (!selected.is_empty()).then_some(&services[..]),
         address,
         listeners: BTreeMap::new(),
         tasks: JoinSet::new(),
         printed: BTreeSet::new(),
     };
-    forwarder.update().await?;
-    if forwarder.listeners.is_empty() {
-        let subject = match services {
+    for selection in selected {
+        if let Some(port) = selection.port {
+            (forwarder.container_port(&selection.service, port, selection.local_port)).await?;
+        }
+    }
+    let reachable = forwarder.update().await?;
+    // A service that was named, but publishes nothing, can only mean the ports that it exposes.
+    for service in &services {
+        if address.is_loopback()
+            && !reachable.contains(service)
+            && let Ok(container) = containers::replica(context, service, 0).await
+        {
+            let exposed = container.exposed_ports().into_iter();
+            for port in exposed.filter(|port| port.protocol == Protocol::Tcp) {
+                forwarder.container_port(service, port.number, None).await?;
+            }
+        }
+    }
+    if forwarder.tasks.is_empty() {
+        let subject = match &services[..] {
             [] => format!("project {project}"),
             _ => format!("{} of project {project}", services.join(", ")),
         };
         return Err(Error::not_found(format!(
-            "nothing to forward for {subject}: no running service has a published TCP port or a route; see `orc compose ps`"
+            "nothing to forward for {subject}: no running service has a published TCP port or a route; name any other port as SERVICE:PORT"
         )));
     }
     out::note("Forwarding; press Ctrl-C to stop");
@@ -74,7 +154,8 @@ pub async fn run(
 struct Forwarder<'a> {
     client: &'a Client,
     project: &'a str,
-    services: &'a [String],
+    /// The services whose published ports and routes are forwarded. `None` means all.
+    services: Option<&'a [String]>,
     address: IpAddr,
     /// The local port of each destination.
     listeners: BTreeMap<Destination, u16>,
@@ -84,10 +165,14 @@ struct Forwarder<'a> {
 }
 
 impl Forwarder<'_> {
-    /// Opens the listeners that are missing, and prints what is new.
-    async fn update(&mut self) -> Result<()> {
+    /// Opens the listeners that are missing, and prints what is new. Returns the services that have any.
+    async fn update(&mut self) -> Result<BTreeSet<String>> {
+        let mut reachable = BTreeSet::new();
+        if self.services.is_some_and(<[String]>::is_empty) {
+            return Ok(reachable);
+        }
         let mut ports = self.client.project_ports(self.project).await?;
-        ports.retain(|service, _| self.services.is_empty() || self.services.contains(service));
+        ports.retain(|service, _| self.services.is_none_or(|all| all.contains(service)));
         let names = Vec::from_iter(ports.keys().map(String::as_str));
         let routes = routes::project_routes(self.client, self.project, &names).await?;
         // Bind privileged ports and routes last, so that their substitutes do not take another port's number.
@@ -102,6 +187,7 @@ impl Forwarder<'_> {
                 target,
                 udp,
             } = port;
+            reachable.extend((!udp).then(|| service.clone()));
             if udp {
                 self.warn(format!("UDP ports of service {service} are not forwarded"));
             } else if !self.is_served(service, port, &ports) {
@@ -109,20 +195,44 @@ impl Forwarder<'_> {
                     service: service.clone(),
                     port,
                 };
-                if let Some(local) = self.listen(destination, published).await? {
-                    let local = SocketAddr::new(self.address, local);
-                    self.print(format!(
-                        "{service}  tcp://{local} (container port {target})"
-                    ));
-                }
+                let local = self.listen(destination, published).await?;
+                self.print_port(service, local, target);
             }
         }
         for (service, routes) in &routes {
             for (url, _) in &routes.urls {
+                reachable.insert(service.clone());
                 self.route(service, url).await?;
             }
         }
+        Ok(reachable)
+    }
+
+    /// Forwards to a port inside the service's containers. A `local` port gets no substitute.
+    async fn container_port(&mut self, service: &str, port: u16, local: Option<u16>) -> Result<()> {
+        let destination = Destination::Service {
+            service: service.to_owned(),
+            port,
+        };
+        let local = match local {
+            Some(local) => {
+                let listener = bind_unused(self.address, local).await;
+                let listener = listener.context(|| format!("listen on local port {local}"))?;
+                Some(self.serve(listener, destination)?)
+            }
+            None => self.listen(destination, port).await?,
+        };
+        self.print_port(service, local, port);
         Ok(())
+    }
+
+    fn print_port(&mut self, service: &str, local: Option<u16>, target: u16) {
+        if let Some(local) = local {
+            let local = SocketAddr::new(self.address, local);
+            self.print(format!(
+                "{service}  tcp://{local} (container port {target})"
+            ));
+        }
     }
 
     /// Whether a listener already forwards to this port, possibly under its number from before a redeploy.
@@ -173,7 +283,7 @@ impl Forwarder<'_> {
         if let Some(local) = self.listeners.get(&destination) {
             return Ok(Some(*local));
         }
-        let is_port = matches!(destination, Destination::Port { .. });
+        let is_port = !matches!(destination, Destination::Http | Destination::Https);
         if is_port && self.listeners.len() >= MAX_LISTENERS {
             self.warn(format!(
                 "only {MAX_LISTENERS} ports are forwarded: name the services that you need"
@@ -181,6 +291,11 @@ impl Forwarder<'_> {
             return Ok(None);
         }
         let listener = bind(self.address, preferred).await?;
+        self.serve(listener, destination).map(Some)
+    }
+
+    /// Returns the listener's port.
+    fn serve(&mut self, listener: TcpListener, destination: Destination) -> Result<u16> {
         let local = listener.local_addr()?.port();
         self.listeners.insert(destination.clone(), local);
         let (client, project) = (self.client.clone(), self.project.to_owned());
@@ -202,7 +317,7 @@ impl Forwarder<'_> {
             let never = std::future::pending();
             server::serve("forward", listener, MAX_CONNECTIONS, never, handle).await;
         });
-        Ok(Some(local))
+        Ok(local)
     }
 
     fn print(&mut self, line: String) {

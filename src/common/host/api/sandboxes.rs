@@ -65,6 +65,12 @@ pub trait Sandboxes: Send + Sync {
         Ok(())
     }
 
+    /// Connects to a TCP port of a running container, as a process inside it could.
+    async fn connect_to_container(&self, name: &str, port: u16) -> Result<Box<dyn Connection>> {
+        let _ = (name, port);
+        Err(Error::unsupported("this host does not forward ports"))
+    }
+
     /// Connects to a TCP port from inside a sandbox. Fails with `Unavailable` if nothing is listening.
     async fn connect_to_sandbox(
         &self,

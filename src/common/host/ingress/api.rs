@@ -24,6 +24,11 @@ pub trait Ingress: Send + Sync {
     /// set.
     async fn routes(&self, local: bool) -> Result<RouteReport>;
 
+    /// Reports the names below `localhost` of this host's services. Empty unless `service-names` is set.
+    async fn service_names(&self) -> Result<ServiceNames> {
+        Ok(ServiceNames::default())
+    }
+
     /// Prepares the move of a project between this manager's host and its cluster. Returns the names of the
     /// settings that the destination has newly adopted.
     async fn copy_certificates(
@@ -112,6 +117,16 @@ pub struct RouteReport {
     /// The warnings that need attention.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<RoutingProblem>,
+}
+
+/// The names `SERVICE.PROJECT.localhost` of a host.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceNames {
+    /// Sorted by `PROJECT/SERVICE`.
+    pub routes: Vec<RouteStatus>,
+    /// The services that have just started, and may be about to serve HTTP.
+    pub pending: BTreeSet<String>,
 }
 
 /// The [`RoutingProblem::subject`] of a proxy that has stalled.

@@ -48,6 +48,9 @@ pub struct RouteTable {
     pub access_log: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub federation: Option<super::federation::Federation>,
+    /// For each entry, the proxy also listens on loopback, on the first of these ports that is free.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub loopback_ports: Vec<(ListenerKind, Vec<u16>)>,
 }
 
 /// Maps matching requests to backends.
@@ -68,6 +71,9 @@ pub struct Route {
     pub policy: Policy,
     #[serde(skip_serializing_if = "Access::is_open")]
     pub access: Access,
+    /// Marks the route of a service's name, which nobody has declared. It opens no port to other hosts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_implicit: bool,
 }
 
 impl Route {

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::ingress::table::ListenerKind;
+
 /// The upper bounds of the latency buckets, in seconds. One more bucket counts the rest.
 pub const LATENCY_BOUNDS: [f64; 14] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
@@ -20,6 +22,9 @@ pub struct Traffic {
     pub errors: Vec<String>,
     /// The port to which the node redirects internal calls, while there are internal routes.
     pub internal_port: Option<u16>,
+    /// The port of each entry of the table's `loopback_ports` that has a free one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub loopback_ports: Vec<(ListenerKind, u16)>,
     /// Keyed by route name.
     pub routes: BTreeMap<String, RouteTraffic>,
     /// Keyed by upstream name.

@@ -6,7 +6,7 @@ use orc_base::{Error, Result};
 use orc_host::container::sandbox::Connection;
 
 use crate::client::Client;
-use crate::client::request::map_unknown_route;
+use crate::client::request::{ApiRequest, map_unknown_route};
 use crate::forward::{Destination, Ports};
 
 impl Client {
@@ -21,10 +21,12 @@ impl Client {
         project: &str,
         destination: &Destination,
     ) -> Result<Box<dyn Connection>> {
-        let request = self
-            .connections
-            .connect_to_project(project, destination)
-            .await?
+        let request = self.connections.connect_to_project(project, destination);
+        self.upgrade_to_tcp(request.await?).await
+    }
+
+    async fn upgrade_to_tcp(&self, request: ApiRequest) -> Result<Box<dyn Connection>> {
+        let request = request
             .header(CONNECTION.as_str(), "Upgrade".into())
             .header(UPGRADE.as_str(), "tcp".into());
         let response = request
@@ -35,5 +37,13 @@ impl Client {
             Error::unavailable(format!("upgrade the connection to the daemon: {error}"))
         })?;
         Ok(Box::new(TokioIo::new(upgraded)))
+    }
+}
+
+#[async_trait::async_trait]
+impl orc_host::Sandboxes for Client {
+    async fn connect_to_container(&self, name: &str, port: u16) -> Result<Box<dyn Connection>> {
+        let request = self.connections.connect_to_container(name, &port);
+        self.upgrade_to_tcp(request.await?).await
     }
 }

@@ -648,8 +648,6 @@ impl orc_host::Registries for Client {
 }
 
 #[async_trait]
-impl orc_host::Sandboxes for Client {}
-
 #[async_trait]
 impl orc_host::Networks for Client {
     async fn create_network(&self, spec: &NetworkSpec) -> Result<String> {

@@ -64,6 +64,10 @@ endpoints! {
     fn connect_to_project([name] project: &str, [&json] destination: &Destination)
         -> ApiRequest as unsent by forward::connect;
 
+    POST "/orc/v1/containers/{}/forward" (Admin, Json)
+    fn connect_to_container([name] name: &str, [&json] port: &u16)
+        -> ApiRequest as unsent by forward::connect_to_container;
+
     POST "/orc/v1/volumes/{}/snapshot" (Admin, Empty)
     fn export_volume_snapshot([text "node"] node: &str, [name] name: &str)
         -> Stream<Bytes> as tar by snapshots::export_volume;

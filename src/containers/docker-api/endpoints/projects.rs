@@ -7,7 +7,8 @@ use futures_util::{StreamExt as _, stream};
 use orc_base::os::daemon_path;
 use orc_base::{Name, Result};
 use orc_host::ingress::{
-    CertificateHandover, Ingress, RouteChanges, RouteReport, RoutedService, SyncReply, SyncRequest,
+    CertificateHandover, Ingress, RouteChanges, RouteReport, RoutedService, ServiceNames,
+    SyncReply, SyncRequest,
 };
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::{AttachRequest, PathState, ProjectFiles};
@@ -74,6 +75,9 @@ endpoints! {
 
     GET "/orc/v1/routes" (Can("list", "services"), Empty)
     fn routes([flag "local"] local: bool) -> RouteReport as json by ingress::list;
+
+    GET "/orc/v1/routes/names" (Can("list", "services"), Empty)
+    fn service_names() -> ServiceNames as json;
 
     // A cluster's route table includes all its certificates.
     POST "/orc/v1/routes/sync" (Admin, JsonUpTo(64 << 20)) audit(false)

@@ -1,14 +1,16 @@
 //! The daemon's side of [`crate::forward`]. The port is looked up for each connection, so forwarding survives
 //! a redeploy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use orc_base::{Context, Error, Result};
-use orc_host::container::ContainerFilter;
+use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::origin::{PROJECT_LABELS, SERVICE_LABELS};
+use orc_host::container::sandbox::Connection;
+use orc_host::container::{Container, ContainerFilter};
 use orc_host::network::Protocol;
 use orc_host::swarm::{LocalState, STACK, ServicePort, TaskState};
 use tokio::net::{TcpSocket, TcpStream};
@@ -43,9 +45,15 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
 /// daemon.
 pub(crate) async fn connect(mut call: Call) -> Result<Reply> {
     let destination = call.json().await?;
-    let upgrade = call.upgrade.take();
-    let upgrade = upgrade.ok_or_else(|| Error::invalid("the request needs `Upgrade: tcp`"))?;
-    let mut address = address(&call, &destination).await?;
+    let upgrade = take_upgrade(&mut call)?;
+    let mut address = match &destination {
+        Destination::Http => proxy_addresses(&call)?[0],
+        Destination::Https => proxy_addresses(&call)?[1],
+        Destination::Port { service, port } => published_address(&call, service, port).await?,
+        Destination::Service { service, port } => {
+            return Ok(relay(upgrade, dial_service(&call, service, *port).await?));
+        }
+    };
     match address.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
@@ -57,6 +65,23 @@ pub(crate) async fn connect(mut call: Call) -> Result<Reply> {
         .map_err(|error| Error::unavailable(error.to_string()))
         .context(|| format!("connect to {address} on the server"))?;
     server.set_nodelay(true)?;
+    Ok(relay(upgrade, Box::new(server)))
+}
+
+/// `POST /orc/v1/containers/{id}/forward`
+pub(crate) async fn connect_to_container(mut call: Call) -> Result<Reply> {
+    let port = call.json().await?;
+    let upgrade = take_upgrade(&mut call)?;
+    let server = call.host.connect_to_container(&call.name, port).await?;
+    Ok(relay(upgrade, server))
+}
+
+fn take_upgrade(call: &mut Call) -> Result<OnUpgrade> {
+    let upgrade = call.upgrade.take();
+    upgrade.ok_or_else(|| Error::invalid("the request needs `Upgrade: tcp`"))
+}
+
+fn relay(upgrade: OnUpgrade, server: Box<dyn Connection>) -> Reply {
     tokio::spawn(async move {
         if let Ok(client) = upgrade.await
             && let Err(error) = splice(TokioIo::new(client), server).await
@@ -64,7 +89,50 @@ pub(crate) async fn connect(mut call: Call) -> Result<Reply> {
             tracing::debug!(%error, "forwarded connection failed");
         }
     });
-    Ok(hijack::switching_protocols(RAW))
+    hijack::switching_protocols(RAW)
+}
+
+/// Connects to the first running replica that accepts.
+async fn dial_service(call: &Call, service: &str, port: u16) -> Result<Box<dyn Connection>> {
+    let mut failure = Error::unavailable(format!("service {} is not running", printable(service)));
+    for container in running_replicas(call, service).await? {
+        let connect = async {
+            let host = call.resolver.resolve("/containers/{}", &container).await?;
+            host.connect_to_container(&container, port).await
+        };
+        match connect.await {
+            Ok(connection) => return Ok(connection),
+            Err(error) => failure = error.with_kind(Kind::Unavailable),
+        }
+    }
+    Err(failure)
+}
+
+/// The IDs of their containers, in the order of their names.
+async fn running_replicas(call: &Call, service: &str) -> Result<Vec<String>> {
+    let containers = host_replicas(call).await?;
+    let mut found = BTreeSet::new();
+    if containers.is_empty() && local_manager(call).await?.is_some() {
+        let cluster = call.membership.services().await?;
+        let (services, tasks) = tokio::try_join!(cluster.list_services(), cluster.list_tasks())?;
+        let wanted = services.iter().find(|candidate| {
+            candidate.spec.name == format!("{}_{service}", call.name)
+                && candidate.spec.labels.get(STACK) == Some(&call.name)
+        });
+        // A task counts as running only once it is healthy, but one that is not is worth looking into.
+        let tasks = tasks.into_iter().filter(|task| {
+            wanted.is_some_and(|wanted| wanted.id == task.service)
+                && matches!(task.state, TaskState::Starting | TaskState::Running)
+                && !task.container.is_empty()
+        });
+        found.extend(tasks.map(|task| (task.name, task.container)));
+    }
+    for (name, container) in containers {
+        if name == service && container.state.is_running() {
+            found.insert((container.name, container.id));
+        }
+    }
+    Ok(found.into_iter().map(|(_, id)| id).collect())
 }
 
 /// The proxy serves names below `localhost` only to loopback addresses, whichever address it listens on.
@@ -78,16 +146,15 @@ async fn dial(address: SocketAddr, destination: &Destination) -> std::io::Result
     socket.connect(address).await
 }
 
-async fn address(call: &Call, destination: &Destination) -> Result<SocketAddr> {
-    let proxy = |index: usize| {
-        let missing = || Error::unsupported("this server does not support routes");
-        Ok(call.ingress.as_ref().ok_or_else(missing)?.addresses()[index])
-    };
-    let (service, wanted) = match destination {
-        Destination::Http => return proxy(0),
-        Destination::Https => return proxy(1),
-        Destination::Port { service, port } => (service, port),
-    };
+fn proxy_addresses(call: &Call) -> Result<[SocketAddr; 2]> {
+    Ok(call.ingress()?.addresses())
+}
+
+async fn published_address(
+    call: &Call,
+    service: &str,
+    wanted: &PublishedPort,
+) -> Result<SocketAddr> {
     let service_ports = endpoints(call).await?.remove(service).unwrap_or_default();
     let matches = |port: &PublishedPort| {
         (
@@ -125,31 +192,43 @@ fn published(published: u16, target: u16, protocol: Protocol) -> PublishedPort {
     }
 }
 
-/// As in Compose commands, a project on this host takes precedence over one of the same name in the cluster.
-async fn endpoints(call: &Call) -> Result<Endpoints> {
+/// The project's containers on this host, each with its service. As in Compose commands, they take precedence over
+/// a project of the same name in the cluster.
+async fn host_replicas(call: &Call) -> Result<Vec<(String, Container)>> {
     let filter = ContainerFilter::labelled(PROJECT_LABELS[0], &call.name);
-    let mut all = Endpoints::new();
-    for container in call.host.list_containers(&filter).await? {
+    let containers = call.host.list_containers(&filter).await?.into_iter();
+    let replicas = containers.filter_map(|container| {
         let is_one_off = container
             .labels
             .get(ONE_OFF_LABEL)
             .is_some_and(|text| text == "True");
-        if let Some(service) = container.labels.get(SERVICE_LABELS[0])
-            && container.spec.sandbox.is_none()
-            && !is_one_off
-        {
-            let ports = container.published.iter().map(|entry| {
-                let port = published(entry.host_port, entry.port.number, entry.port.protocol);
-                (port, Some(entry.host_ip))
-            });
-            all.entry(service.clone()).or_default().extend(ports);
-        }
+        let service = container.labels.get(SERVICE_LABELS[0])?.clone();
+        (container.spec.sandbox.is_none() && !is_one_off).then_some((service, container))
+    });
+    Ok(replicas.collect())
+}
+
+/// This node's ID, if it is a manager.
+async fn local_manager(call: &Call) -> Result<Option<String>> {
+    Ok(match call.membership.state().await? {
+        LocalState::Active(node) if node.is_manager => Some(node.id),
+        _ => None,
+    })
+}
+
+async fn endpoints(call: &Call) -> Result<Endpoints> {
+    let mut all = Endpoints::new();
+    for (service, container) in host_replicas(call).await? {
+        let ports = container.published.iter().map(|entry| {
+            let port = published(entry.host_port, entry.port.number, entry.port.protocol);
+            (port, Some(entry.host_ip))
+        });
+        all.entry(service).or_default().extend(ports);
     }
     if all.is_empty()
-        && let LocalState::Active(local_node) = call.membership.state().await?
-        && local_node.is_manager
+        && let Some(local_node) = local_manager(call).await?
     {
-        return cluster_endpoints(call, &local_node.id).await;
+        return cluster_endpoints(call, &local_node).await;
     }
     Ok(all)
 }

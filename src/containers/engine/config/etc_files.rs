@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use orc_base::{Context, Result};
+use orc_base::{Context, Result, bridge_net};
 use orc_host::container::sandbox::{DnsPolicy, SandboxSpec};
 use orc_host::container::{ContainerSpec, NetworkMode};
 use orc_net::Config;
@@ -154,28 +154,36 @@ fn open(path: &Path) -> std::io::Result<std::fs::File> {
     options.write(true).create(true).mode(0o644).open(path)
 }
 
+/// The address that `host-gateway` stands for in a container on the bridge with the address `bridge`.
+pub(crate) fn host_gateway(config: &Config, bridge: Ipv4Addr) -> IpAddr {
+    // A rootless daemon's bridges are not on the host, but its containers reach the host's own address.
+    let rootless = || {
+        bridge_net::is_separate()
+            .then(|| bridge_net::on_host(orc_net::kernel::interfaces::default_source_address))?
+    };
+    config
+        .host_gateway
+        .or_else(rootless)
+        .unwrap_or(bridge.into())
+}
+
 fn hosts(params: &Params<'_>) -> Result<String> {
     let bridged = params.sandbox.map(Sandbox::bridged);
     let gateway = bridged
         .as_ref()
         .and_then(|sandbox| sandbox.primary().or(sandbox.endpoints.first()))
         .map_or(Ipv4Addr::LOCALHOST, |endpoint| endpoint.resolver);
-    // A rootless daemon's bridges are not on the host, but its containers reach the host's own address.
-    let needs_host_address = orc_base::bridge_net::is_separate()
-        && !params.host_network
-        && !params.extra_hosts.is_empty();
-    let host = needs_host_address
-        .then(orc_net::kernel::interfaces::default_source_address)
-        .flatten();
+    let host = || {
+        if params.host_network {
+            params.config.host_gateway.unwrap_or(gateway.into())
+        } else {
+            host_gateway(params.config, gateway)
+        }
+    };
     let mut extra: Vec<(String, IpAddr)> = params
         .extra_hosts
         .iter()
-        .map(|(name, address)| {
-            let address = address
-                .parse()
-                .unwrap_or(host.unwrap_or(IpAddr::V4(gateway)));
-            (name.clone(), address)
-        })
+        .map(|(name, address)| (name.clone(), address.parse().unwrap_or_else(|_| host())))
         .collect();
     if params.policy.is_some() {
         // The kubelet writes all names of an address on one line.

@@ -372,6 +372,11 @@ async fn connect(
     record: &ContainerRecord,
     netns: Option<PathBuf>,
 ) -> Result<()> {
+    if record.spec.network_mode == NetworkMode::Host {
+        let exposed = record.effective.exposed_ports.iter();
+        let ports = exposed.map(|port| port.number).collect();
+        core.net.port_claims.claim(ports).await;
+    }
     if let Some(namespace) = netns.filter(|_| record.spec.network_mode != NetworkMode::None) {
         let sandbox = core
             .net

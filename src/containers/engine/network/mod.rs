@@ -4,6 +4,8 @@ pub(crate) mod cluster;
 pub(crate) mod connect;
 pub(crate) mod default_bridge;
 pub(crate) mod endpoints;
+pub(crate) mod forward;
+pub(crate) mod host_names;
 pub(crate) mod links;
 pub(crate) mod networks;
 pub(crate) mod overlay_keys;

@@ -7,7 +7,7 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use hickory_proto::op::Query;
@@ -21,6 +21,21 @@ use crate::cluster::segments::Segment;
 use crate::dns::answer::{Answer, Upstream};
 use crate::dns::cluster::{ClusterZone, unqualified};
 use crate::model::{Endpoint, Network, Sandbox};
+
+/// The names that Docker Desktop has for the host.
+const HOST_NAMES: [&str; 2] = ["host.docker.internal", "gateway.docker.internal"];
+
+/// Returns the addresses of one of the host's names for a container. The last argument is the address of the bridge
+/// through which it reaches the host, if it may.
+pub struct HostLookup(pub Box<HostLookupFn>);
+
+type HostLookupFn = dyn Fn(&Id, &str, Option<Ipv4Addr>) -> Vec<IpAddr> + Send + Sync;
+
+impl std::fmt::Debug for HostLookup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("HostLookup")
+    }
+}
 
 /// The DNS records of all networks of a daemon.
 #[derive(Debug, Default)]
@@ -38,6 +53,7 @@ pub(crate) struct Zone {
     pending: BTreeSet<IpAddr>,
     /// The addresses that no name resolves to: see [`crate::intercept`].
     hidden: BTreeSet<IpAddr>,
+    host_lookup: Option<HostLookup>,
 }
 
 /// Identifies the sender of a query.
@@ -52,6 +68,8 @@ pub(crate) enum Source<'a> {
 /// The view of one container, or of the host at a bridge's address.
 #[derive(Debug)]
 struct Client {
+    /// `None` for the host.
+    container: Option<Id>,
     /// The indexes of its networks, in priority order.
     networks: Vec<usize>,
     /// Used to find the overlay networks that it is on.
@@ -69,6 +87,8 @@ struct NetworkRecords {
     subnet6: Option<Subnet6>,
     /// Whether other hosts share the subnets, as on a macvlan network.
     shared: bool,
+    /// The bridge's address, unless the network's containers must not reach the host.
+    host: Option<Ipv4Addr>,
     forward: HashMap<String, Vec<IpAddr>>,
     reverse: HashMap<IpAddr, String>,
     /// Maps full container IDs to short IDs, because a link may use the full ID.
@@ -89,6 +109,7 @@ impl Zone {
             zone.index_of
                 .insert(network.id.clone(), zone.networks.len());
             let host = Client {
+                container: None,
                 networks: vec![zone.networks.len()],
                 addresses: Vec::new(),
                 links: HashMap::new(),
@@ -121,8 +142,13 @@ impl Zone {
         *self = Self {
             stopping,
             hidden,
+            host_lookup: self.host_lookup.take(),
             ..new
         };
+    }
+
+    pub(crate) fn set_host_lookup(&mut self, lookup: HostLookup) {
+        self.host_lookup = Some(lookup);
     }
 
     pub(crate) fn hide(&mut self, addresses: BTreeSet<IpAddr>) {
@@ -162,6 +188,7 @@ impl Zone {
     pub(crate) fn add(&mut self, sandbox: &Sandbox) {
         let index_of = &self.index_of;
         let client = Arc::new(Client {
+            container: Some(sandbox.container.clone()),
             networks: sandbox
                 .endpoints
                 .iter()
@@ -272,11 +299,27 @@ impl Zone {
                 addresses.retain(|address| !self.hidden.contains(address));
                 Answer::from_addresses(&addresses, kind, rotation)
             }
+            None if let Some(answer) = self.resolve_host(client, name, kind) => answer,
             None if is_short_name(query) && !client.has_upstream() => Answer::NxDomain,
             None if name == queried_name => client.forward_or_refuse(),
             None if !is_host_query(kind) => Answer::NoData,
             None => Answer::ForwardAlias(name.to_owned(), client.upstream.clone()),
         }
+    }
+
+    /// `None` if `name` is not one of the host's.
+    fn resolve_host(&self, client: &Client, name: &str, kind: RecordType) -> Option<Answer> {
+        let container = (client.container.as_ref()).filter(|_| HOST_NAMES.contains(&name))?;
+        let mut overlays = self.segments_of(&client.addresses).peekable();
+        let is_confined = overlays.peek().is_some() && overlays.all(|overlay| overlay.internal);
+        let mut networks = client.networks.iter().filter(|_| !is_confined);
+        let bridge = networks.find_map(|index| self.networks[*index].host);
+        Some(
+            match &self.host_lookup.as_ref()?.0(container, name, bridge)[..] {
+                [] => Answer::NxDomain,
+                addresses => Answer::from_addresses(addresses, kind, 0),
+            },
+        )
     }
 
     fn resolve_on_overlays(&self, client: &Client, name: &str) -> Option<Vec<IpAddr>> {
@@ -432,6 +475,8 @@ impl NetworkRecords {
             subnet: network.subnet,
             subnet6: network.ipv6.map(|plan| plan.subnet),
             shared: network.underlay.is_some(),
+            host: (!network.internal && !network.sealed && network.underlay.is_none())
+                .then_some(network.gateway),
             forward: HashMap::new(),
             reverse: HashMap::new(),
             ids: HashMap::new(),

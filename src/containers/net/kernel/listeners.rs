@@ -3,6 +3,7 @@
 //! A query takes microseconds. Reading `/proc/PID/net/tcp` takes milliseconds, because it walks the table of all
 //! connections too.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -20,6 +21,9 @@ const TCP_LISTEN: u32 = 10;
 const REQUEST_LEN: usize = 56;
 /// The offset of `id.idiag_src` in `struct inet_diag_msg`.
 const ADDRESS_OFFSET: usize = 8;
+/// Those of `id.idiag_sport` and `idiag_inode`.
+const PORT_OFFSET: usize = 4;
+const INODE_OFFSET: usize = 68;
 
 /// Keeps its namespace alive until it is dropped.
 #[derive(Debug)]
@@ -34,10 +38,22 @@ impl Listeners {
 
     /// Whether something listens outside 127.0.0.0/8 and `::1`.
     pub fn any_outside_loopback(&mut self) -> Result<bool> {
-        Ok(self.any::<4>(AddressFamily::INET)? || self.any::<16>(AddressFamily::INET6)?)
+        Ok(!self.outside_loopback()?.is_empty())
     }
 
-    fn any<const LEN: usize>(&mut self, family: AddressFamily) -> Result<bool>
+    /// The ports of those listeners, each with the inode of a socket.
+    pub fn outside_loopback(&mut self) -> Result<BTreeMap<u16, u32>> {
+        let mut sockets = self.dump::<4>(AddressFamily::INET)?;
+        sockets.extend(self.dump::<16>(AddressFamily::INET6)?);
+        let parse = |socket: &Vec<u8>| {
+            let port = u16::from_be_bytes(*socket.get(PORT_OFFSET..)?.first_chunk()?);
+            let inode = u32::from_ne_bytes(*socket.get(INODE_OFFSET..)?.first_chunk()?);
+            Some((port, inode))
+        };
+        Ok(sockets.iter().filter_map(parse).collect())
+    }
+
+    fn dump<const LEN: usize>(&mut self, family: AddressFamily) -> Result<Vec<Vec<u8>>>
     where
         IpAddr: From<[u8; LEN]>,
     {
@@ -49,6 +65,6 @@ impl Listeners {
             let address = socket.get(ADDRESS_OFFSET..).and_then(<[u8]>::first_chunk);
             address.is_some_and(|bytes| !IpAddr::from(*bytes).to_canonical().is_loopback())
         };
-        Ok(!self.0.dump_matching(&request, &is_outside)?.is_empty())
+        self.0.dump_matching(&request, &is_outside)
     }
 }

@@ -5,6 +5,7 @@
 //! it; the kernel then deletes its interfaces.
 
 use std::fs::File;
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
@@ -96,11 +97,15 @@ fn enter(namespace: BorrowedFd<'_>) -> Result<()> {
     }
 }
 
-/// Creates a non-blocking TCP socket that is bound to `namespace`.
-pub(crate) fn tcp_socket(namespace: BorrowedFd<'_>) -> Result<OwnedFd> {
+/// Creates a non-blocking TCP socket that is bound to `namespace`, to connect to `address`.
+pub(crate) fn tcp_socket(namespace: BorrowedFd<'_>, address: SocketAddr) -> Result<OwnedFd> {
+    let family = match address {
+        SocketAddr::V4(_) => AddressFamily::INET,
+        SocketAddr::V6(_) => AddressFamily::INET6,
+    };
     run_in(namespace, || {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)
+        rustix::net::socket_with(family, SocketType::STREAM, flags, None)
             .context(|| "create socket")
     })
 }

@@ -235,10 +235,10 @@ fn bind(port: PublishedPort) -> Result<Reservation, Errno> {
         port,
         port.may_need_relay() && port.protocol == Protocol::Tcp,
     ) {
-        // Connections in `TIME_WAIT` block the port for a minute unless `SO_REUSEADDR` is set. A live owner
+        // The connections of an earlier listener block the port unless `SO_REUSEADDR` is set. A listener
         // still causes a conflict, and is reported.
         Err(Errno::ADDRINUSE)
-            if bridge_net::on_host(move || port_owner::has_only_closed_sockets(port)) =>
+            if bridge_net::on_host(move || port_owner::has_only_connections(port)) =>
         {
             bind_socket(port, true)
         }

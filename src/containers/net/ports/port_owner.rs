@@ -11,6 +11,8 @@ use crate::model::{Protocol, PublishedPort};
 
 /// A table has 150 bytes per socket.
 const MAX_TABLE_BYTES: u64 = 16 << 20;
+/// The state of a listener in a table.
+const TCP_LISTEN: &str = "0A";
 const MAX_DESCRIPTORS: usize = 200_000;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -28,18 +30,19 @@ pub(crate) fn find(port: PublishedPort) -> Option<Process> {
     find_by_inode(socket.inode)
 }
 
-/// Whether only closed connections, such as those in `TIME_WAIT`, conflict with `port`.
-pub(crate) fn has_only_closed_sockets(port: PublishedPort) -> bool {
+/// Whether only connections conflict with `port`: those in `TIME_WAIT`, or those of a listener that has been closed.
+pub(crate) fn has_only_connections(port: PublishedPort) -> bool {
     let sockets = sockets(port);
     port.protocol == Protocol::Tcp
         && !sockets.is_empty()
-        && sockets.iter().all(|socket| socket.inode == 0)
+        && sockets.iter().all(|socket| !socket.is_listening)
 }
 
 #[derive(Debug, PartialEq, Eq)]
 struct Socket {
     /// 0 if no process has the socket open any more.
     inode: u64,
+    is_listening: bool,
 }
 
 fn sockets(port: PublishedPort) -> Vec<Socket> {
@@ -72,6 +75,7 @@ fn parse(line: &str, port: PublishedPort) -> Option<Socket> {
     }
     Some(Socket {
         inode: fields.get(9)?.parse().ok()?,
+        is_listening: *fields.get(3)? == TCP_LISTEN,
     })
 }
 
@@ -165,7 +169,10 @@ mod tests {
     #[cfg(target_endian = "little")]
     fn lines_are_matched_by_port_and_address() {
         let line = "   0: 0100007F:1388 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4711 1 0000000000000000 100 0 0 10 0";
-        let found = Some(Socket { inode: 4711 });
+        let found = Some(Socket {
+            inode: 4711,
+            is_listening: true,
+        });
         assert_eq!(parse(line, port([127, 0, 0, 1])), found);
         assert_eq!(parse(line, port([0, 0, 0, 0])), found);
         assert_eq!(parse(line, port([127, 0, 0, 2])), None);

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use orc_base::{Id, Kind, Result};
 
-use crate::dns::zone::Zone;
+use crate::dns::zone::{HostLookup, Zone};
 use crate::firewall::rules::{self, DNS_PORT, RenderInput};
 use crate::firewall::ruleset::Ruleset;
 use crate::model::Sandbox;
@@ -33,6 +33,10 @@ impl Runner {
 
     pub(crate) fn hide_addresses(&self, addresses: BTreeSet<IpAddr>) {
         self.dns.update_zone(|zone| zone.hide(addresses));
+    }
+
+    pub(crate) fn set_host_lookup(&self, lookup: HostLookup) {
+        self.dns.update_zone(|zone| zone.set_host_lookup(lookup));
     }
 
     pub(crate) fn mark_stopping(&self, container: &Id) {

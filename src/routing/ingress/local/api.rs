@@ -10,17 +10,20 @@ use orc_host::ingress::settings::RouteSettings;
 use orc_host::ingress::table::ListenerKind;
 use orc_host::ingress::{
     CertificateHandover, ClusterRoutes, Ingress, LocalIngress, RouteChanges, RouteReport,
-    RoutedService, ServiceRoutes, SyncReply, SyncRequest,
+    RoutedService, ServiceNames, ServiceRoutes, SyncReply, SyncRequest,
 };
 
 use crate::builder::Builder;
 use crate::local::containers::service_key;
 use crate::local::controller::{HostIngress, State, TICK};
-use crate::local::ports;
+use crate::local::proxy::add_port;
 use crate::local::store::{Record, Records};
+use crate::local::{names, ports};
 
 /// After this time, a pod that is stopping is judged by the last known endpoints of the proxy.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a container that publishes a port of the names waits for the proxy to close it.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[async_trait]
 impl Ingress for HostIngress {
@@ -100,6 +103,22 @@ impl Ingress for HostIngress {
         Ok(report)
     }
 
+    async fn service_names(&self) -> Result<ServiceNames> {
+        if self.system.name_ports().is_none() {
+            return Ok(ServiceNames::default());
+        }
+        let report = async {
+            let mut state = self.state.lock().await;
+            self.reconcile(&mut state, true).await?;
+            Ok(state.names.report(&state.proxy.traffic))
+        };
+        tokio::select! {
+            biased;
+            () = self.watchdog.stalled() => Err(Error::unavailable("the proxy does not respond")),
+            report = report => report,
+        }
+    }
+
     async fn copy_certificates(
         &self,
         project: &str,
@@ -176,17 +195,6 @@ impl LocalIngress for HostIngress {
         tokio::select! {
             () = self.watchdog.stalled() => String::new(),
             metrics = self.control.metrics() => metrics.unwrap_or_default(),
-        }
-    }
-}
-
-/// Adds the proxy's port to a URL, unless it is the default of the scheme.
-fn add_port(url: &mut String, [http, https]: [u16; 2]) {
-    for (scheme, port, default) in [("http://", http, 80), ("https://", https, 443)] {
-        if port != default
-            && let Some(end) = url.strip_prefix(scheme).and_then(|rest| rest.find('/'))
-        {
-            url.insert_str(scheme.len() + end, &format!(":{port}"));
         }
     }
 }
@@ -280,6 +288,18 @@ impl HostIngress {
         self.summary().endpoints.clone()
     }
 
+    /// Moves the services' names off these ports. [`crate::HostSystem::claimed_ports`] must already have them.
+    pub async fn release_ports(&self, ports: &BTreeSet<u16>) {
+        let preferred = self.system.name_ports().unwrap_or_default();
+        let mut candidates = names::candidate_ports(preferred).flat_map(|(_, ports)| ports);
+        if candidates.any(|port| ports.contains(&port)) {
+            // If this fails, publishing names the proxy as the port's owner.
+            let release = async { self.reconcile(&mut *self.state.lock().await, false).await };
+            let _ = tokio::time::timeout(RELEASE_TIMEOUT, release).await;
+            self.changed.notify_one();
+        }
+    }
+
     /// The IDs of the containers that were stopped for being idle and start on the next request.
     pub fn idle_containers(&self) -> Result<BTreeSet<String>> {
         let summary = self.summary();
@@ -343,10 +363,12 @@ impl HostIngress {
                 .flat_map(|table| &table.routes)
         };
         for entry in needed {
+            let port = self.system.ports()[usize::from(*entry == ListenerKind::Https)];
+            let is_open = routes()
+                .any(|route| route.matcher.listener == *entry && !route.is_implicit)
+                || (state.proxy.traffic.loopback_ports).contains(&(entry.clone(), port));
             match self.system.check_port(entry) {
-                Err(error) if !routes().any(|route| route.matcher.listener == *entry) => {
-                    return Err(error);
-                }
+                Err(error) if !is_open => return Err(error),
                 _ => {}
             }
         }

@@ -102,8 +102,22 @@ impl Containers {
             .map(|index| &self.all[*index])
     }
 
-    /// The endpoints of the container's own network namespace, or of the one that it shares.
-    fn endpoints<'a>(&'a self, container: &'a Container) -> impl Iterator<Item = &'a Endpoint> {
+    /// The services that have containers, as `PROJECT/SERVICE`.
+    pub(super) fn services(&self) -> impl Iterator<Item = &str> {
+        self.by_service.keys().map(String::as_str)
+    }
+
+    /// The ports that running containers on the host's network say they listen on.
+    pub(super) fn host_network_ports(&self) -> impl Iterator<Item = u16> {
+        let on_host = self.all.iter().filter(|container| {
+            container.spec.network_mode == NetworkMode::Host && container.state.is_active()
+        });
+        let ports = on_host.flat_map(|container| &container.details.exposed_ports);
+        ports.map(|port| port.number)
+    }
+
+    /// The container whose network namespace this one uses, which may be itself.
+    pub(super) fn network_owner<'a>(&'a self, container: &'a Container) -> &'a Container {
         let owner = match &container.spec.network_mode {
             NetworkMode::Container(name) => self
                 .all
@@ -111,7 +125,23 @@ impl Containers {
                 .find(|other| other.id == *name || other.name == *name),
             _ => None,
         };
-        let endpoints = owner.unwrap_or(container).endpoints.iter();
+        owner.unwrap_or(container)
+    }
+
+    /// The container's address on a network that is not internal.
+    pub(super) fn external_address(&self, container: &Container) -> Option<Ipv4Addr> {
+        if container.spec.network_mode == NetworkMode::Host {
+            return Some(Ipv4Addr::LOCALHOST);
+        }
+        let mut endpoints = self.endpoints(container);
+        endpoints
+            .find(|endpoint| endpoint.gateway.is_some())?
+            .address
+    }
+
+    /// The endpoints of the container's own network namespace, or of the one that it shares.
+    fn endpoints<'a>(&'a self, container: &'a Container) -> impl Iterator<Item = &'a Endpoint> {
+        let endpoints = self.network_owner(container).endpoints.iter();
         endpoints.filter(|endpoint| self.bridges.contains_key(&endpoint.network_id))
     }
 

@@ -30,6 +30,7 @@ use crate::certificates::{Issuer, report_certificates};
 use crate::config::Config;
 use crate::local::containers::Containers;
 use crate::local::hosts::{HostOwners, Rejections};
+use crate::local::names::{self, Names};
 use crate::local::ports::{self, PortCheck};
 use crate::local::proxy::Proxy;
 use crate::local::store::{Records, Store};
@@ -95,6 +96,7 @@ pub(super) struct State {
     /// By service, with the ID of the canary version's first container.
     pub(super) analyses: BTreeMap<String, (String, CanaryAnalysis)>,
     activity: BTreeMap<String, Activity>,
+    pub(super) names: Names,
     issuer: Issuer,
     /// Whether redirect rules may be installed.
     has_redirects: bool,
@@ -146,6 +148,7 @@ impl HostIngress {
             past_rejections: Rejections::new(),
             analyses: BTreeMap::new(),
             activity: BTreeMap::new(),
+            names: Names::default(),
             issuer: Issuer::new(Arc::new(store.clone())),
             has_redirects: store.socket().exists(),
         };
@@ -192,7 +195,7 @@ impl HostIngress {
         let (mut events, mut is_stale, mut last_error) = (None, true, None);
         loop {
             let mut state = self.state.lock().await;
-            if state.is_unused() {
+            if state.is_unused() && self.system.name_ports().is_none() {
                 events = None;
             } else if events.is_none() {
                 let (subjects, actions) =
@@ -223,7 +226,11 @@ impl HostIngress {
             }
             state.report.warnings.extend(error.clone());
             let is_serving = state.proxy.table().is_some();
-            let needs_tick = is_serving || error.is_some() || !state.cluster.version.is_empty();
+            let needs_tick = is_serving
+                || error.is_some()
+                || !state.cluster.version.is_empty()
+                || state.names.is_watching();
+            let tick = state.names.next_look().unwrap_or(TICK);
             last_error = error;
             self.publish(&state);
             drop(state);
@@ -238,7 +245,7 @@ impl HostIngress {
                     self.request_waiting.notify_one();
                     false
                 }
-                () = tokio::time::sleep(TICK), if needs_tick => last_error.is_some(),
+                () = tokio::time::sleep(tick), if needs_tick => last_error.is_some(),
             };
         }
     }
@@ -309,7 +316,11 @@ impl HostIngress {
                 .iter()
                 .any(|route| matches!(route.matcher.listener, ListenerKind::Internal(_)))
         };
-        if records.services.is_empty() && !has_internal_routes(&state.cluster.table) {
+        let name_ports = self.system.name_ports();
+        if records.services.is_empty()
+            && !has_internal_routes(&state.cluster.table)
+            && name_ports.is_none()
+        {
             state.containers = Containers::default();
         } else if is_stale {
             state.containers = self.list_containers().await?;
@@ -329,10 +340,19 @@ impl HostIngress {
         for name in served {
             view.add(&mut builder, name);
         }
-        state
-            .issuer
-            .refresh(builder.automatic_hosts(), &self.config, now)
-            .await;
+        let replicas = names::Replicas(&view, &state.containers);
+        let mut names = Builder::new(&replicas, &[]);
+        // Without the stored routes, it is unknown which services they protect.
+        if name_ports.is_some() && state.records.is_ok() {
+            if self.had_proxy && state.names.is_new() {
+                state.names.inherit(&state.proxy.inherited_traffic().await);
+            }
+            (state.names).discover(records, &state.containers, &*self.system, now);
+            let declared = builder.routes().iter().chain(&cluster.routes);
+            state.names.add(&mut names, declared);
+        }
+        let hosts = &builder.automatic_hosts() | &names.automatic_hosts();
+        state.issuer.refresh(hosts, &self.config, now).await;
         state
             .issuer
             .refresh_identity(builder.needs_identity(), now)
@@ -341,6 +361,12 @@ impl HostIngress {
         report_certificates(&table, &mut report, now, |_| false);
         if let Err(error) = &state.records {
             report.add_problem("stored routes", error.clone());
+        }
+        if let Some(preferred) = name_ports {
+            let mut taken = self.system.claimed_ports();
+            taken.extend(state.containers.host_network_ports());
+            let compiled = names.finish(Some(&state.issuer));
+            state.names.serve(compiled, &mut table, preferred, &taken);
         }
         state.report = report;
         self.publish(state);
@@ -450,6 +476,7 @@ fn merge(local: &mut RouteTable, cluster: RouteTable) {
         proxy_protocol,
         access_log,
         federation,
+        loopback_ports: _,
     } = cluster;
     local.routes.extend(routes);
     sort(&mut local.routes);

@@ -54,6 +54,11 @@ impl Proxy {
             .filter(|table| !table.routes.is_empty())
     }
 
+    /// The counters of the proxy that an earlier daemon has left running.
+    pub(super) async fn inherited_traffic(&self) -> Traffic {
+        self.control().traffic().await.unwrap_or_default()
+    }
+
     /// Reads the counters. A proxy that does not respond is started again by the next [`Self::apply`].
     pub(super) async fn refresh_traffic(&mut self) {
         if self.table().is_some() {
@@ -112,7 +117,7 @@ impl Proxy {
                     && table
                         .routes
                         .iter()
-                        .any(|route| route.matcher.listener == *entry)
+                        .any(|route| route.matcher.listener == *entry && !route.is_implicit)
             };
             let ports = [ListenerKind::Http, ListenerKind::Https]
                 .into_iter()
@@ -177,5 +182,16 @@ impl Proxy {
         tokio::time::timeout(START_TIMEOUT, started)
             .await
             .map_err(timed_out)
+    }
+}
+
+/// Adds the proxy's port to a URL, unless it is the default of the scheme.
+pub(super) fn add_port(url: &mut String, [http, https]: [u16; 2]) {
+    for (scheme, port, default) in [("http://", http, 80), ("https://", https, 443)] {
+        if port != default
+            && let Some(end) = url.strip_prefix(scheme).and_then(|rest| rest.find('/'))
+        {
+            url.insert_str(scheme.len() + end, &format!(":{port}"));
+        }
     }
 }

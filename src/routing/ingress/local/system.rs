@@ -1,6 +1,6 @@
 //! The host operations that the daemon provides to the ingress controller.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::Path;
 
@@ -12,6 +12,9 @@ use orc_host::ingress::table::ListenerKind;
 use orc_host::stream::Stream;
 
 use crate::certificates::CertificateStore;
+
+/// Lists the TCP ports on which a network namespace listens outside loopback, each with the inode of its socket.
+pub type ListenerQuery = Box<dyn FnMut() -> Result<BTreeMap<u16, u32>> + Send + Sync>;
 
 /// Access to the host's processes, sockets and packet filter.
 #[async_trait]
@@ -27,6 +30,15 @@ pub trait HostSystem: Send + Sync {
 
     /// The address on which the proxy listens; the unspecified address means all.
     fn address(&self) -> std::net::IpAddr;
+
+    /// `None` unless services get names. Otherwise, the ports for HTTP and HTTPS that the names prefer.
+    fn name_ports(&self) -> Option<[Option<u16>; 2]>;
+
+    /// The TCP ports of the host that containers and services publish, or are about to.
+    fn claimed_ports(&self) -> BTreeSet<u16>;
+
+    /// The query keeps the namespace alive. If `guest` is a container's process, it lists only that container's sockets.
+    fn listeners(&self, namespace: &Path, guest: Option<i32>) -> Result<ListenerQuery>;
 
     /// The subset of `ports` that ufw blocks for other hosts.
     async fn blocked_ports(&self, ports: &[u16]) -> Result<Vec<u16>>;
