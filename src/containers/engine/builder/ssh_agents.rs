@@ -3,6 +3,7 @@
 //! The agent's socket belongs to its user and cannot be opened by others, so a build step gets a proxy socket
 //! with the owner and mode that its Dockerfile specifies. Bytes are relayed without being inspected.
 
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,7 +30,10 @@ impl AgentSocket {
         owner: (u32, u32),
     ) -> Result<Self> {
         let bind = || -> Result<UnixListener> {
-            let listener = UnixListener::bind(path)?;
+            // The address of a socket has only 107 bytes, and the step's ID takes 64.
+            let directory = std::fs::File::open(path.parent().unwrap_or(path))?;
+            let short = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
+            let listener = UnixListener::bind(short.join(path.file_name().unwrap_or_default()))?;
             std::os::unix::fs::chown(path, Some(owner.0), Some(owner.1))?;
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode & 0o777))?;
             Ok(listener)
