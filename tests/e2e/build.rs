@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use super::isolation::{USER_SHELL, replay};
 use crate::support::lab::{CommandOutput, Lab, wait_until};
 
 /// Creates a build context containing the given files.
@@ -564,6 +565,30 @@ fn dockers_client_builds() {
     assert!(failed.stderr.contains("non-zero code: 7"), "{failed}");
     let history = lab.docker("history --no-trunc classic").ok();
     assert!(history.contains("echo building"), "{history}");
+}
+
+const PRELUDE: &str = include_str!("build/prelude.txt");
+const CACHE_MISSES: [&str; 2] = [PRELUDE, include_str!("build/cache_misses.txt")];
+const DEBUG: [&str; 2] = [PRELUDE, include_str!("build/debug.txt")];
+
+#[test]
+fn cache_misses_are_explained() {
+    replay("misses", &["bash"], &CACHE_MISSES);
+}
+
+#[test]
+fn cache_misses_are_explained_rootless() {
+    replay("misses-rootless", USER_SHELL, &CACHE_MISSES);
+}
+
+#[test]
+fn debug_opens_a_shell_in_the_failed_step() {
+    replay("build-debug", &["bash"], &DEBUG);
+}
+
+#[test]
+fn debug_opens_a_shell_rootless() {
+    replay("build-debug-rootless", USER_SHELL, &DEBUG);
 }
 
 /// Interrupting or killing the client cancels the build.

@@ -10,7 +10,7 @@ use std::path::Path;
 use orc_base::{Context, Error, Result, os, units};
 use orc_commands::build::context::{self, BuildInput};
 use orc_commands::build::secrets::{find_ssh_agent, read_secret};
-use orc_commands::build::{output, progress};
+use orc_commands::build::{output, progress, shell};
 use orc_commands::exit::{OK, Outcome};
 use orc_commands::input;
 use orc_compose::key_files::KeyFiles;
@@ -29,6 +29,13 @@ impl Build {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let directory = input::current_dir()?;
         self.validate()?;
+        let debug = shell::request(self.debug, session.endpoint.client.as_docker);
+        if debug.is_some() && (self.context == "-" || self.file.as_deref() == Some("-")) {
+            return Err(Error::invalid(
+                "`--debug` needs standard input for the shell: pass the Dockerfile and the context as paths",
+            )
+            .into());
+        }
         let outputs = self.outputs(&directory)?;
         let BuildInput {
             context,
@@ -44,6 +51,7 @@ impl Build {
         let mut spec = self.spec(&directory, context, dockerfile)?;
         spec.tags.extend(outputs.iter().flat_map(output_tags));
         spec.tags.dedup();
+        spec.debug = debug;
         if outputs.iter().any(is_push) && spec.tags.is_empty() {
             return Err(Error::invalid("cannot push an image without a tag: use `--tag`").into());
         }
@@ -240,6 +248,7 @@ impl Build {
             key_files: Vec::new(),
             compression: parse::compression(&self.output)?,
             cache_only: false,
+            debug: None,
             credentials: BTreeMap::new(),
             check: self.check || self.call.as_deref().is_some_and(|call| call != "build"),
         })

@@ -230,7 +230,7 @@ pub(crate) fn handle_signals<'a>(
 }
 
 /// On a terminating signal, restores the terminal and exits with 128 plus the signal number.
-fn exit_on_signals() -> impl Future<Output = ()> {
+pub(crate) fn exit_on_signals() -> impl Future<Output = ()> {
     let signal = termination_signal();
     async move { out::exit(128 + signal.await) }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Kind, Result};
 use orc_host::image::build::{
-    BuildSpec, ContextSource, DockerfileSource, MAX_SECRET_BYTES, Secret,
+    BuildSpec, ContextSource, DebugShell, DockerfileSource, MAX_SECRET_BYTES, Secret,
 };
 
 use crate::key_files::KeyFiles;
@@ -46,6 +46,8 @@ pub struct Overrides {
     pub ssh: Vec<(String, Option<PathBuf>)>,
     /// Run the build checks without building.
     pub check: bool,
+    /// Open a shell in a step that fails.
+    pub debug: Option<DebugShell>,
     /// Build a multi-platform image if `platforms` has several entries.
     pub all_platforms: bool,
 }

@@ -57,6 +57,13 @@ impl BuildDisplay {
             (Mode::Tty, _) => self.draw(false),
             (Mode::Quiet, _) => {}
         }
+        if let BuildEvent::Shell { .. } = event
+            && self.mode != Mode::Json
+        {
+            // The terminal now belongs to the shell.
+            self.report_failure();
+            self.mode = Mode::Quiet;
+        }
     }
 
     /// Redraws to update the elapsed times.
@@ -76,16 +83,16 @@ impl BuildDisplay {
 
     /// Draws the final state and the failed step's context. The caller prints the error itself.
     pub fn fail(&mut self, error: &Error) {
-        self.finish();
         match self.mode {
             Mode::Json => out::note(&json!({"error": {"message": error.to_string()}}).to_string()),
-            _ => self
-                .plain
-                .build
-                .failure_report()
-                .iter()
-                .for_each(|line| out::note(line)),
+            _ => self.report_failure(),
         }
+    }
+
+    fn report_failure(&mut self) {
+        self.finish();
+        let lines = self.plain.build.failure_report();
+        lines.iter().for_each(|line| out::note(line));
     }
 
     fn draw(&mut self, force: bool) {

@@ -27,35 +27,30 @@ pub(crate) fn frame(
         elapsed.as_secs_f64(),
         build.steps.len()
     );
-    let started: Vec<&Step> = build
+    let mut started: Vec<&Step> = build
         .steps
         .iter()
         .filter(|step| step.state.is_some())
         .collect();
     let max_lines = rows.saturating_sub(2).max(1);
-    // Hide finished steps first, starting with the oldest.
-    let running: usize = started
+    let height = |step: &Step| 1 + details(step).len();
+    let mut excess = started
         .iter()
-        .filter(|step| step.is_running())
-        .map(|step| 1 + details(step).len())
-        .sum();
-    let finished_budget = max_lines.saturating_sub(running);
-    let hidden = started
-        .iter()
-        .filter(|step| step.is_finished())
-        .count()
-        .saturating_sub(finished_budget);
-    let mut skipped = 0;
+        .map(|step| height(step))
+        .sum::<usize>()
+        .saturating_sub(max_lines);
+    // Hide finished steps, starting with the oldest, and last those that explain a cache miss.
+    for explains in [false, true] {
+        started.retain(|step| {
+            let hide = excess > 0 && step.is_finished() && (explains || step.misses.is_empty());
+            excess = excess.saturating_sub(if hide { height(step) } else { 0 });
+            !hide
+        });
+    }
     let mut lines: Vec<(String, Option<Color>)> = vec![(header, None)];
     for step in started {
-        if step.is_finished() && skipped < hidden {
-            skipped += 1;
-            continue;
-        }
         lines.push(step_line(step, now, columns));
-        if step.is_running() {
-            lines.extend(details(step).into_iter().map(|text| (text, None)));
-        }
+        lines.extend(details(step).into_iter().map(|text| (text, None)));
     }
     lines.truncate(max_lines + 1);
     let truncate = |(text, color): (String, Option<Color>)| {
@@ -92,6 +87,10 @@ fn step_line(step: &Step, now: Instant, columns: usize) -> (String, Option<Color
 }
 
 fn details(step: &Step) -> Vec<String> {
+    let misses = step.misses.iter().map(|line| format!(" => => {line}"));
+    if !step.is_running() {
+        return misses.collect();
+    }
     let transfers = step.transfers.iter().map(|(name, current, total)| {
         let current = units::format_bytes(*current);
         match total {
@@ -102,7 +101,7 @@ fn details(step: &Step) -> Vec<String> {
     let skip = step.log_tail.len().saturating_sub(LOG_LINES);
     let log = step.log_tail.iter().skip(skip);
     let log = log.map(|(_, line)| format!(" => => # {}", line.replace('\t', "    ")));
-    transfers.chain(log).collect()
+    misses.chain(transfers).chain(log).collect()
 }
 
 #[cfg(test)]

@@ -58,12 +58,23 @@ impl PlainRenderer {
                 let label = format!("{} {}", escape::line(label), units::format_bytes(*total));
                 self.push_output(*step, vec![(label, "done".into())], &mut lines);
             }
+            BuildEvent::CacheMiss { step, .. } => {
+                self.switch_to(*step, &mut lines);
+                let misses = self
+                    .build
+                    .steps
+                    .get(*step)
+                    .into_iter()
+                    .flat_map(|step| &step.misses);
+                lines.extend(misses.map(|line| format!("{}#{} {line}", self.prefix, step + 1)));
+            }
             BuildEvent::Warning(text) => {
                 lines.push(format!("{}warning: {}", self.prefix, escape::text(text)));
             }
             BuildEvent::Dockerfile { .. }
             | BuildEvent::Planned(_)
             | BuildEvent::Progress { .. }
+            | BuildEvent::Shell { .. }
             | BuildEvent::Built { .. } => {}
         }
         lines

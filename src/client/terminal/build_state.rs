@@ -40,6 +40,8 @@ pub(crate) struct Step {
     partial: [Vec<u8>; 2],
     /// The last lines, each with its time since the step started.
     pub(crate) log_tail: VecDeque<(Duration, String)>,
+    /// The reasons of a cache miss, as lines.
+    pub(crate) misses: Vec<String>,
     /// The name, current bytes and total bytes of each transfer.
     pub(crate) transfers: Vec<(String, u64, Option<u64>)>,
 }
@@ -99,7 +101,13 @@ impl BuildState {
                     }
                 }
             }
-            BuildEvent::Warning(_) | BuildEvent::Built { .. } => {}
+            BuildEvent::CacheMiss { step, reasons } => {
+                if let Some(step) = self.steps.get_mut(*step) {
+                    let line = |reason: &String| format!("cache miss: {}", escape::line(reason));
+                    step.misses = reasons.iter().map(line).collect();
+                }
+            }
+            BuildEvent::Warning(_) | BuildEvent::Shell { .. } | BuildEvent::Built { .. } => {}
         }
         Vec::new()
     }
@@ -124,6 +132,7 @@ impl BuildState {
                     finished: None,
                     partial: Default::default(),
                     log_tail: VecDeque::new(),
+                    misses: Vec::new(),
                     transfers: Vec::new(),
                 }),
             }
@@ -152,9 +161,13 @@ impl BuildState {
         step.flush(now)
     }
 
-    /// The failed step's log tail and Dockerfile excerpt. Empty if no step failed.
-    pub(crate) fn failure_report(&self) -> Vec<String> {
-        let Some(step) = self.failed_state.and_then(|number| self.steps.get(number)) else {
+    /// The failed step's log tail and Dockerfile excerpt. Empty if no step failed, or if it was reported before.
+    pub(crate) fn failure_report(&mut self) -> Vec<String> {
+        let Some(step) = self
+            .failed_state
+            .take()
+            .and_then(|number| self.steps.get(number))
+        else {
             return Vec::new();
         };
         let mut rendered = vec!["------".to_owned(), format!(" > {}:", step.name)];

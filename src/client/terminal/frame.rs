@@ -9,7 +9,7 @@ use orc_base::units;
 use orc_compose::converge::{OperationEvent, Phase};
 use orc_host::image;
 
-use crate::build_state::BuildState;
+use crate::build_state::{BuildState, Step};
 use crate::color::{Color, GREEN, RED, YELLOW};
 use crate::escape;
 
@@ -131,23 +131,29 @@ impl Line {
         lines.extend(is_long.then(|| (format!("   {}", self.text), None)));
         if self.result.is_none() {
             lines.extend(self.layers.values().map(|layer| (layer.render(now), None)));
-            lines.extend(self.build_lines(now).map(|line| (line, None)));
         }
+        lines.extend(self.build_lines(now).map(|line| (line, None)));
         lines
     }
 }
 
 impl Line {
-    /// The running build steps, each with its last output line.
+    /// The build steps that explain a cache miss, and the running ones, each with its last output line.
     fn build_lines(&self, now: Instant) -> impl Iterator<Item = String> {
-        let running = self.build.steps.iter().filter(|step| step.is_running());
-        running.flat_map(move |step| {
+        let is_running = move |step: &Step| self.result.is_none() && step.is_running();
+        let steps = self.build.steps.iter();
+        let shown = steps.filter(move |step| is_running(step) || !step.misses.is_empty());
+        shown.flat_map(move |step| {
             let elapsed = step.elapsed(now).as_secs_f64();
             let last = step
                 .log_tail
                 .back()
+                .filter(|_| is_running(step))
                 .map(|(_, line)| format!("     # {line}"));
-            std::iter::once(format!("   {}  {elapsed:.1}s", step.name)).chain(last)
+            let misses = step.misses.iter().map(|line| format!("     {line}"));
+            std::iter::once(format!("   {}  {elapsed:.1}s", step.name))
+                .chain(misses)
+                .chain(last)
         })
     }
 }

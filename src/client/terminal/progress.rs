@@ -77,6 +77,8 @@ struct State {
     repeats: Repeats,
     /// The state of each build, by operation ID.
     builds: BTreeMap<usize, PlainRenderer>,
+    /// The operation, exec ID and TTY flag of a debug shell that waits for the terminal.
+    shell: Option<(usize, String, bool)>,
     translator: Translator,
 }
 
@@ -283,6 +285,9 @@ impl Progress {
                     .entry(event.id)
                     .or_insert_with(|| PlainRenderer::with_prefix(image_name));
                 let lines = plain.apply(build_event, Instant::now());
+                if let BuildEvent::Shell { exec, tty } = build_event {
+                    state.shell = Some((event.id, exec.clone(), *tty));
+                }
                 if let BuildEvent::Warning(text) = build_event
                     && self.mode == Mode::Tty
                 {
@@ -298,18 +303,32 @@ impl Progress {
                     lines.iter().for_each(|line| print(line));
                 }
             }
-            Phase::Failed(_) if self.mode != Mode::Json => {
-                let Some(plain) = state.builds.get(&event.id) else {
-                    return;
-                };
-                let lines = plain.build.failure_report();
-                if self.mode == Mode::Tty {
-                    self.erase(&mut state);
-                }
-                lines.iter().for_each(|line| status::line(line));
-            }
+            Phase::Failed(_) => self.show_build_failure(&mut state, event.id),
             _ => {}
         }
+    }
+
+    fn show_build_failure(&self, state: &mut State, id: usize) {
+        let Some(plain) = state
+            .builds
+            .get_mut(&id)
+            .filter(|_| self.mode != Mode::Json)
+        else {
+            return;
+        };
+        let lines = plain.build.failure_report();
+        if self.mode == Mode::Tty {
+            self.erase(state);
+        }
+        lines.iter().for_each(|line| status::line(line));
+    }
+
+    /// If a build has opened a debug shell, makes room for it, and returns its exec ID and whether it has a TTY.
+    pub fn take_shell(&self) -> Option<(String, bool)> {
+        let mut state = self.state.lock();
+        let (id, exec, tty) = state.shell.take()?;
+        self.show_build_failure(&mut state, id);
+        Some((exec, tty))
     }
 
     fn show_plain_transfer(&self, subject: &str, progress: &image::Progress) {

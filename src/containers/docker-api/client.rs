@@ -146,7 +146,7 @@ impl Client {
             .connections
             .build()
             .await?
-            .uri(|uri| uri.optional_param("session", session))
+            .uri(|uri| uri.optional_param("session", session).flag("explain", true))
             .build_body(&request.spec, request.archive)?;
         let api_request = self.settings.add_proxies(api_request)?;
         let lines = api_request

@@ -363,6 +363,9 @@ impl orc_host::Execs for Engine {
     }
 
     async fn start_exec(&self, exec: &str, detach: bool) -> Result<Attached> {
+        if let Some(shell) = self.core.builds.shells.attach(exec) {
+            return shell;
+        }
         let (core, exec) = (self.core.clone(), exec.to_owned());
         if let Some(spec) = core.execs.debug_spec(&exec) {
             return run_to_completion(crate::debug::run::start(core, exec, spec)).await;
@@ -375,7 +378,8 @@ impl orc_host::Execs for Engine {
     }
 
     async fn resize_exec(&self, exec: &str, size: TerminalSize) -> Result<()> {
-        self.core.execs.resize(exec, size)
+        let shell = self.core.builds.shells.resize(exec, size);
+        shell.unwrap_or_else(|| self.core.execs.resize(exec, size))
     }
 }
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod cache_mounts;
 pub(crate) mod cancel;
+pub(crate) mod debug;
 pub(crate) mod mounts;
 pub(crate) mod shared;
 pub(crate) mod step_copy;
@@ -18,6 +19,8 @@ use orc_base::{Context, Error, Result};
 use orc_host::image::build::{BuildEvent, ContextSource, StepState};
 use orc_host::image::build_session::FileFilter;
 
+use crate::cache::history::History;
+use crate::cache::miss::Explainer;
 use crate::cache::step_cache::{StepContext, StepResult};
 use crate::executor::shared::BuildState;
 use crate::executor::step_copy::Tree;
@@ -54,7 +57,7 @@ pub(crate) async fn execute(
     plan: &Arc<Plan>,
     sources: &Arc<Sources>,
 ) -> Result<Vec<Outcome>> {
-    let chain = result_chain(plan);
+    let (chain, history) = (result_chain(plan), History::load(shared, plan));
     let mut pending_deps: Vec<BTreeSet<StepId>> = plan.steps.iter().map(dependencies).collect();
     let mut outcomes: Vec<Option<Outcome>> = vec![None; plan.steps.len()];
     let mut tasks = JoinSet::new();
@@ -70,6 +73,7 @@ pub(crate) async fn execute(
                 shared: shared.clone(),
                 plan: plan.clone(),
                 sources: sources.clone(),
+                history: history.clone(),
                 id,
                 inputs,
                 wants_blob: chain.contains(&id),
@@ -92,10 +96,19 @@ pub(crate) async fn execute(
                 shared.cancel.cancel();
                 tasks.shutdown().await;
                 report_failure(shared, plan, id, &failure, &outcomes);
-                return Err(failure.error.within(step_location(shared, &plan.steps[id])));
+                history.save(shared, &outcomes).await;
+                let mut error = failure.error.within(step_location(shared, &plan.steps[id]));
+                if let Some(shell) = shared.request.spec.debug
+                    && let Err(why) = debug::open_shell(shared, failure.run, shell).await
+                {
+                    let text = format!("{error}\n--debug cannot open a shell: {why}");
+                    error = Error::new(error.kind(), text);
+                }
+                return Err(error);
             }
         }
     }
+    history.save(shared, &outcomes).await;
     let all = outcomes.into_iter().collect::<Option<Vec<_>>>();
     all.ok_or_else(|| Error::internal("dependency cycle between build steps"))
 }
@@ -179,6 +192,7 @@ struct Job {
     shared: Arc<BuildState>,
     plan: Arc<Plan>,
     sources: Arc<Sources>,
+    history: Arc<History>,
     id: StepId,
     inputs: BTreeMap<StepId, Tree>,
     wants_blob: bool,
@@ -263,7 +277,11 @@ impl Job {
 
     async fn step_context(&self, step: &Step) -> Result<StepContext> {
         let use_cache = self.shared.uses_cache(&step.stage);
-        let with_parent = |parent| StepContext {
+        let explain = |parent: &LayerChain| {
+            Explainer::new(&self.shared, &self.history, self.id, parent, &self.inputs)
+        };
+        let with_parent = |parent: LayerChain| StepContext {
+            explainer: Some(explain(&parent)),
             parent,
             use_cache,
             text: step.text.clone(),
@@ -276,7 +294,10 @@ impl Job {
             Some(Tree::Layers(files)) => Ok(with_parent(files.clone())),
             Some(Tree::Context(view)) => {
                 // `FROM` a directory context: its whole content becomes the first layer.
-                let base = with_parent(LayerChain::default());
+                let base = StepContext {
+                    explainer: None,
+                    ..with_parent(LayerChain::default())
+                };
                 let output = step_copy::copy_whole_context(&self.shared, base, view).await;
                 let output = output.context(|| "create a layer from the build context")?;
                 Ok(with_parent(output.chain))

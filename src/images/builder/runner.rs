@@ -8,7 +8,8 @@ use std::path::PathBuf;
 
 use async_trait::async_trait;
 
-use orc_base::{Id, Result};
+use orc_base::{Error, Id, Result};
+use orc_host::image::build::DebugShell;
 use orc_image::store::snapshot::Snapshot;
 
 use orc_dockerfile::graph::Network;
@@ -20,6 +21,17 @@ pub trait StepRunner: Send + Sync {
     /// `NotFound` (no such executable), `Denied` (not executable), `Invalid` (the user does not exist in the
     /// root file system).
     async fn run(&self, step: &RunStep, output: &StepOutput<'_>) -> Result<i32>;
+
+    /// Runs the command for a client, who attaches to the ID that `on_open` receives. Returns when the command has
+    /// exited or the client has left. The errors are those of [`Self::run`].
+    async fn open_shell(
+        &self,
+        _step: &RunStep,
+        _shell: DebugShell,
+        _on_open: &(dyn Fn(String) + Sync),
+    ) -> Result<()> {
+        Err(Error::unsupported("this builder has no interactive steps"))
+    }
 
     /// The runner's non-default settings (limits, extra hosts, the size of `/dev/shm`) as text. They are part
     /// of the cache key.

@@ -216,7 +216,7 @@ impl Progress {
                 }
             }
             BuildEvent::Warning(text) => self.warn(text).await,
-            BuildEvent::Built { .. } => {}
+            BuildEvent::CacheMiss { .. } | BuildEvent::Shell { .. } | BuildEvent::Built { .. } => {}
         }
     }
 

@@ -3,7 +3,7 @@
 //! `plan` creates it and the executor runs it. All variables are expanded, all paths are absolute, and the
 //! final image config is known before anything runs: execution produces only filesystems.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_notation::mount::Sharing;
 use orc_registry::oci::config::ConfigFile;
@@ -43,6 +43,18 @@ pub struct Step {
     /// steps of the target stage and its ancestors.
     pub history: Option<usize>,
     pub op: Op,
+    pub written: Written,
+}
+
+/// What a step was expanded from, so that an edit can be told from a changed variable. Empty for a source.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Written {
+    /// The instruction as written, without here-documents.
+    pub text: String,
+    /// `NAME=value` of the variables that it refers to. Empty for `RUN`, which depends on all of [`Run::env`].
+    pub variables: Vec<String>,
+    /// Which of those variables have the value of a build argument.
+    pub arguments: BTreeSet<String>,
 }
 
 /// The operation of a step.

@@ -6,6 +6,7 @@
 //! <directory>/images.json  the catalog, replaced atomically, with a backup (catalog_file.rs)
 //! <directory>/cache.json   the build cache, replaced atomically (cache.rs)
 //! <directory>/cache-mounts cache_mount.rs
+//! <directory>/cache-inputs step_inputs.rs
 //! <directory>/reserve      reserve.rs
 //! ```
 //!
@@ -40,6 +41,7 @@ pub mod partial;
 pub(crate) mod rebuild;
 pub(crate) mod reserve;
 pub mod snapshot;
+mod step_inputs;
 #[cfg(test)]
 mod tests;
 pub mod usage;
@@ -476,7 +478,7 @@ impl Store {
     fn sweep(&self, mode: GcMode) -> Result<()> {
         let (blobs, layers) = self.gc_roots();
         let (content, unpacked) = (&self.0.content, &self.0.layers);
-        let mut results = Vec::new();
+        let mut results = vec![self.retain_listings(|_, key| self.cache_contains(key))];
         let layers: HashSet<_> = layers.iter().map(Digest::hex).collect();
         for hex in unpacked.list()? {
             if !layers.contains(hex.as_str()) {

@@ -41,6 +41,9 @@ pub(crate) struct Build {
     /// Run build checks on the Dockerfile without building
     #[arg(long, help_heading = "Build")]
     pub(crate) check: bool,
+    /// Open a shell in a RUN step that fails
+    #[arg(long, help_heading = "Build")]
+    pub(crate) debug: bool,
     /// Build method: build or check
     #[arg(long, value_name = "METHOD", hide = true)]
     pub(crate) call: Option<String>,
@@ -158,6 +161,9 @@ pub(crate) struct Build {
     pub(crate) security_opt: Vec<String>,
     #[arg(long, hide = true)]
     pub(crate) squash: bool,
+    // The debug log of buildx.
+    #[arg(short = 'D', hide = true)]
+    pub(crate) debug_log: bool,
     // The context is never uploaded, so there is nothing to compress.
     #[arg(long, hide = true)]
     pub(crate) compress: bool,

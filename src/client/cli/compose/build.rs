@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use orc_base::{Context, Result, units};
+use orc_commands::build::shell;
 use orc_commands::exit::{OK, Outcome};
 use orc_commands::input;
 use orc_compose::image_build::Overrides;
@@ -47,6 +48,9 @@ pub(crate) struct Build {
     /// Check for errors and warnings without building
     #[arg(long)]
     check: bool,
+    /// Open a shell in a RUN step that fails; builds one image at a time
+    #[arg(long)]
+    debug: bool,
     /// Print the equivalent `docker buildx bake` file without building
     #[arg(long)]
     print: bool,
@@ -98,14 +102,23 @@ impl Build {
             out::line(&serde_json::to_string_pretty(&file).context(|| "serialize the bake file")?);
             return Ok(OK);
         }
+        let debug = shell::request(self.debug, flags.as_docker());
         let goal = Goal::Build(BuildOptions {
             services: self.services.clone(),
             with_dependencies: self.with_dependencies,
-            overrides: self.overrides()?,
+            overrides: Overrides {
+                debug,
+                ..self.overrides()?
+            },
         });
         let context = flags.open_host_target(session, &project).await?;
         let plan = orc_deploy::commands::plan_images(&context, &goal).await?;
-        run_client_steps(&*context.host, context.options, plan.clone(), "build").await?;
+        let mut options = context.options;
+        if debug.is_some() {
+            // No other build may write to the terminal while a shell has it.
+            options.parallel = 1;
+        }
+        run_client_steps(&*context.host, options, plan.clone(), "build").await?;
         if !self.push || flags.dry_run {
             return Ok(OK);
         }
@@ -159,6 +172,7 @@ impl Build {
             memory_bytes: self.memory.as_deref().map(units::parse_bytes).transpose()?,
             ssh: ssh.collect::<Result<Vec<(String, Option<PathBuf>)>>>()?,
             check: self.check,
+            debug: None,
         })
     }
 }

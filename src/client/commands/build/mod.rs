@@ -11,4 +11,5 @@ pub mod output;
 pub mod progress;
 pub mod secrets;
 pub mod session;
+pub mod shell;
 pub mod upload;

@@ -7,6 +7,8 @@ use orc_host::image::build::{BuildEvent, BuildRequest};
 use orc_terminal::build::BuildDisplay;
 use orc_terminal::progress::{Mode, TICK_INTERVAL};
 
+use crate::build::shell;
+
 pub struct BuildSummary {
     /// The image ID; `None` for a check.
     pub image: Option<String>,
@@ -36,6 +38,7 @@ pub async fn build(host: &dyn Host, request: BuildRequest, mode: Mode) -> Result
                 match event {
                     BuildEvent::Built { image } => summary.image = Some(image),
                     BuildEvent::Warning(_) => summary.warnings += 1,
+                    BuildEvent::Shell { exec, tty } => shell::attach(host, &exec, tty).await?,
                     _ => {}
                 }
             }

@@ -84,6 +84,7 @@ fn lower(
         allow: entitlements(build),
         denies_downloads: build.denies_downloads,
         check: overrides.check,
+        debug: overrides.debug,
         ..BuildSpec::default()
     };
     Ok(ImageBuild {

@@ -33,6 +33,7 @@ static NO_OVERRIDES: Overrides = Overrides {
     memory_bytes: None,
     ssh: Vec::new(),
     check: false,
+    debug: None,
     all_platforms: false,
 };
 

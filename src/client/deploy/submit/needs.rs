@@ -8,6 +8,7 @@ use futures_util::TryStreamExt;
 use orc_apply::connect;
 use orc_archive::project::Source;
 use orc_base::{Context, Error, Result};
+use orc_commands::build::shell;
 use orc_compose::converge::{Outcome, execute};
 use orc_compose::job::definition::{Definition, Local};
 use orc_compose::job::need::{Consent, Inputs, Need};
@@ -289,7 +290,10 @@ pub async fn run_client_steps(
     } = loop {
         tokio::select! {
             outcome = &mut steps => break outcome,
-            _ = ticker.tick() => display.tick(),
+            _ = ticker.tick() => match display.take_shell() {
+                Some((exec, tty)) => shell::attach(host, &exec, tty).await?,
+                None => display.tick(),
+            },
         }
     };
     display.finish();

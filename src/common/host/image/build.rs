@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::container::{Resources, Ulimit};
 use crate::image::Credentials;
 use crate::image::build_session::BuildSession;
-use crate::stream::{Bytes, Output, Stream};
+use crate::stream::{Bytes, Output, Stream, TerminalSize};
 
 /// An image to build. `None` and empty values mean the default.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -75,6 +75,19 @@ pub struct BuildSpec {
     pub credentials: BTreeMap<String, Credentials>,
     /// Only lint the Dockerfile: run no step and create no image.
     pub check: bool,
+    /// Open a shell if the command of a `RUN` step fails: see [`BuildEvent::Shell`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub debug: Option<DebugShell>,
+}
+
+/// The stdio of the shell in a failed step.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DebugShell {
+    /// Give it a terminal instead of pipes.
+    pub tty: bool,
+    /// The terminal's size at the start.
+    pub size: Option<TerminalSize>,
 }
 
 /// The source of a build context.
@@ -188,6 +201,19 @@ pub enum BuildEvent {
         state: StepState,
         /// When the state changed.
         time: Time,
+    },
+    /// A step is not in the cache, although an earlier build had it or its stage.
+    CacheMiss {
+        step: usize,
+        /// Such as `go.mod changed`. The last may be a count: `and 7 more files`.
+        reasons: Vec<String>,
+    },
+    /// The shell of [`BuildSpec::debug`] is running, and all steps have ended. The build fails once a client has
+    /// attached to it and it has exited.
+    Shell {
+        /// The ID under which it is started and resized like an exec.
+        exec: String,
+        tty: bool,
     },
     /// Output of a step's process.
     Output {

@@ -75,7 +75,9 @@ impl BuildLog {
                 }),
                 ..Message::default()
             }],
-            BuildEvent::Dockerfile { .. } => Vec::new(),
+            BuildEvent::Dockerfile { .. }
+            | BuildEvent::CacheMiss { .. }
+            | BuildEvent::Shell { .. } => Vec::new(),
         }
     }
 

@@ -2,7 +2,7 @@
 //! build spec.
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, future, stream};
 use orc_base::{Error, Result};
 use orc_host::image::build::{BuildEvent, BuildRequest, BuildSpec, ContextSource};
 use orc_host::stream::Stream;
@@ -69,6 +69,7 @@ pub(crate) async fn native(call: Call) -> Result<Reply> {
         Some(name) => Some(call.storage()?.build_session(&name.parse()?)?),
         None => None,
     };
+    let explain = call.query.flag("explain");
     let (first, rest) = split_line(call, "build spec").await?;
     let spec: BuildSpec = path::decode(&first)?;
     let archive = match uses_archive(&spec) {
@@ -82,7 +83,11 @@ pub(crate) async fn native(call: Call) -> Result<Reply> {
             session,
         })
         .await?;
-    Ok(reply::stream("application/json", lines(events)))
+    // Clients up to 0.4.0 fail on an event that they do not know.
+    let events = events.try_filter(move |event| {
+        future::ready(explain || !matches!(event, BuildEvent::CacheMiss { .. }))
+    });
+    Ok(reply::stream("application/json", lines(events.boxed())))
 }
 
 fn uses_archive(spec: &BuildSpec) -> bool {

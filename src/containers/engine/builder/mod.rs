@@ -3,6 +3,7 @@
 pub(crate) mod builds;
 mod priority;
 pub(crate) mod running_builds;
+mod shells;
 pub(crate) mod ssh_agents;
 pub(crate) mod steps;
 pub(crate) mod stubs;

@@ -5,13 +5,16 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::builder::shells::Shells;
+
 /// How long shutdown waits for builds to clean up. The next daemon removes any leftovers.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct RunningBuilds {
     tasks: TaskTracker,
     shutdown_token: CancellationToken,
+    pub(crate) shells: Shells,
 }
 
 impl RunningBuilds {

@@ -16,12 +16,14 @@ use orc_builder::runner::{RunStep, StepMount, StepOutput, StepRunner};
 use orc_dockerfile::graph::Network;
 use orc_host::container::{ContainerSpec, NetworkMode, Resources, Ulimit};
 use orc_host::image::ImageConfig;
+use orc_host::image::build::DebugShell;
 use orc_host::network::EndpointSpec;
 use orc_net::model::{AttachRequest, Sandbox};
 use orc_runtime::log::Stream;
 use orc_runtime::spec::{Mount, Namespace, Namespaces, Propagation, Rootfs, Submounts};
 use orc_runtime::{Attachment, ShimHandle};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
 
 use crate::builder::priority;
 use crate::builder::ssh_agents::AgentSocket;
@@ -106,6 +108,56 @@ impl Steps {
         // Cannot fail, because `self` holds the sender.
         let _ = active.wait_for(|count| *count == 0).await;
     }
+
+    fn spawn(&self, step: &RunStep, record: ContainerRecord, started: Option<Started>) -> Running {
+        let (chunks, output) = mpsc::channel(OUTPUT_BUFFER_CHUNKS);
+        let (caller_alive, caller_gone) = oneshot::channel();
+        let run = StepContainer {
+            core: self.core.clone(),
+            record,
+            step: step.clone(),
+            chunks,
+            started,
+        };
+        let count = ActiveGuard::new(&self.active);
+        let mut cancelled = self.cancelled.subscribe();
+        let task = tokio::spawn(async move {
+            let cancelled = async move {
+                tokio::select! {
+                    _ = caller_gone => {}
+                    _ = cancelled.wait_for(|cancelled| *cancelled) => {}
+                }
+            };
+            run.run_and_clean_up(cancelled, count).await
+        });
+        Running {
+            output,
+            task,
+            _caller_alive: caller_alive,
+        }
+    }
+}
+
+/// Receives the shim of a step once its process has started.
+type Started = mpsc::UnboundedSender<Arc<ShimHandle>>;
+
+/// A step that is killed when this is dropped.
+struct Running {
+    /// The flag is `true` for stderr.
+    output: mpsc::Receiver<(bool, Vec<u8>)>,
+    task: JoinHandle<Result<i32>>,
+    /// Never used to send.
+    _caller_alive: oneshot::Sender<()>,
+}
+
+impl Running {
+    async fn exit_code(self) -> Result<i32> {
+        self.task.await.unwrap_or_else(|error| {
+            Err(Error::internal(format!(
+                "internal error (this is a bug in orc): {error}"
+            )))
+        })
+    }
 }
 
 /// Counts a step as active until dropped.
@@ -127,36 +179,34 @@ impl Drop for ActiveGuard {
 #[async_trait]
 impl StepRunner for Steps {
     async fn run(&self, step: &RunStep, output: &StepOutput<'_>) -> Result<i32> {
-        let (chunks, mut receiver) = mpsc::channel(OUTPUT_BUFFER_CHUNKS);
-        // Never used to send: the channel closes if the caller drops this future.
-        let (caller_alive, caller_gone) = oneshot::channel::<()>();
-        let run = StepContainer {
-            core: self.core.clone(),
-            record: step_record(step, self)?,
-            step: step.clone(),
-            chunks,
-        };
-        let count = ActiveGuard::new(&self.active);
-        let mut cancelled = self.cancelled.subscribe();
-        let task = tokio::spawn(async move {
-            let cancelled = async move {
-                tokio::select! {
-                    _ = caller_gone => {}
-                    _ = cancelled.wait_for(|cancelled| *cancelled) => {}
-                }
-            };
-            run.run_and_clean_up(cancelled, count).await
-        });
-        while let Some((stderr, bytes)) = receiver.recv().await {
+        let mut running = self.spawn(step, step_record(step, self)?, None);
+        while let Some((stderr, bytes)) = running.output.recv().await {
             output(stderr, &bytes);
         }
-        let result = task.await;
-        drop(caller_alive);
-        result.unwrap_or_else(|error| {
-            Err(Error::internal(format!(
-                "internal error (this is a bug in orc): {error}"
-            )))
-        })
+        running.exit_code().await
+    }
+
+    async fn open_shell(
+        &self,
+        step: &RunStep,
+        shell: DebugShell,
+        on_open: &(dyn Fn(String) + Sync),
+    ) -> Result<()> {
+        // The failed command had the same upper directory.
+        self.wait_for_cleanup().await;
+        let mut record = step_record(step, self)?;
+        let spec = &mut record.spec;
+        (spec.open_stdin, spec.tty, spec.console_size) = (true, shell.tty, shell.size);
+        let (started, mut shims) = mpsc::unbounded_channel();
+        let running = self.spawn(step, record, Some(started));
+        let Some(shim) = shims.recv().await else {
+            return running.exit_code().await.map(drop);
+        };
+        let (shells, id) = (&self.core.builds.shells, step.id.as_str());
+        let offered = shells.offer(id, shim, running.output, shell.tty, on_open);
+        let result = offered.await;
+        self.cancel().await;
+        result
     }
 
     fn settings(&self) -> String {
@@ -230,6 +280,7 @@ struct StepContainer {
     record: ContainerRecord,
     step: RunStep,
     chunks: mpsc::Sender<(bool, Vec<u8>)>,
+    started: Option<Started>,
 }
 
 impl StepContainer {
@@ -287,6 +338,11 @@ impl StepContainer {
             () = &mut cancel => return Err(cancelled_error()),
             started = self.start(&directory, socket) => started?,
         };
+        let shim = Arc::new(shim);
+        if let Some(started) = &self.started {
+            // If the receiver is gone, `cancel` fires.
+            let _ = started.send(shim.clone());
+        }
         let finished = async {
             while let Some(record) = output.next().await? {
                 let chunk = (record.stream == Stream::Stderr, record.bytes);

@@ -55,6 +55,7 @@ impl Events for PlatformEvents {
                 steps.clone_from(&state.steps);
             }
             BuildEvent::Step { step, .. }
+            | BuildEvent::CacheMiss { step, .. }
             | BuildEvent::Output { step, .. }
             | BuildEvent::Progress { step, .. } => *step += state.offset,
             BuildEvent::Warning(text) => {
@@ -62,7 +63,8 @@ impl Events for PlatformEvents {
                     return;
                 }
             }
-            BuildEvent::Dockerfile { .. } | BuildEvent::Built { .. } => {}
+            BuildEvent::Dockerfile { .. } | BuildEvent::Shell { .. } | BuildEvent::Built { .. } => {
+            }
         }
         self.inner.report(event);
     }

@@ -20,6 +20,7 @@ use orc_image::transfer::flight::Flight;
 use orc_notation::digest::{Digest, Hasher};
 use orc_registry::oci::manifest::Descriptor;
 
+use crate::cache::miss::{Explainer, Lookup};
 use crate::executor::shared::BuildState;
 use crate::rootfs::layer_chain::LayerChain;
 
@@ -132,9 +133,40 @@ pub(crate) struct StepContext {
     pub(crate) text: String,
     /// Whether the layer is part of the final image, and so needs a blob.
     pub(crate) wants_blob: bool,
+    /// `None` for a layer that is not a step of the plan.
+    pub(crate) explainer: Option<Explainer>,
 }
 
 impl StepContext {
+    /// The step's last attempt at the cache: a miss is explained.
+    pub(crate) async fn look_up(
+        &self,
+        shared: &Arc<BuildState>,
+        lookup: Lookup,
+    ) -> Result<Option<StepResult>> {
+        let cached = self.find_cached(shared, &lookup.keys).await?;
+        self.observe(shared, lookup, cached.is_some()).await?;
+        Ok(cached)
+    }
+
+    pub(crate) async fn observe(
+        &self,
+        shared: &Arc<BuildState>,
+        lookup: Lookup,
+        is_hit: bool,
+    ) -> Result<()> {
+        match &self.explainer {
+            Some(explainer) => explainer.observe(shared, lookup, is_hit).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Names the result of the step `from` in the reasons of a miss.
+    pub(crate) fn origin(&self, from: usize) -> String {
+        let explainer = self.explainer.as_ref();
+        explainer.map_or_default(|explainer| explainer.origin(from))
+    }
+
     /// Returns the first cached result for `keys`, and also records it under the keys that missed.
     pub(crate) async fn find_cached(
         &self,

@@ -12,6 +12,7 @@ use orc_linux::root::Root;
 use orc_registry::fetch;
 
 use crate::cache::key::KeyHasher;
+use crate::cache::listing::Listing;
 use crate::copy::CopySource;
 use crate::copy::select::Selector;
 use crate::executor::shared::BuildState;
@@ -117,8 +118,9 @@ impl CopyInput {
 }
 
 impl Selection {
-    /// Feeds the files into a cache key. Blocking.
-    pub(crate) fn hash(&self, shared: &BuildState, hasher: &mut KeyHasher) -> Result<()> {
+    /// Feeds the files into a cache key, and lists them. Blocking.
+    pub(crate) fn hash(&self, shared: &BuildState, hasher: &mut KeyHasher) -> Result<Listing> {
+        let mut listing = Listing::default();
         hasher.number(self.sources.len() as u64);
         hasher.number(u64::from(self.unpack));
         for source in &self.sources {
@@ -138,6 +140,7 @@ impl Selection {
                 let fingerprints = &shared.fingerprints;
                 fingerprints.hash_entries(
                     hasher,
+                    &mut listing,
                     &self.view,
                     &source.path,
                     entries,
@@ -145,7 +148,7 @@ impl Selection {
                 )?;
             }
         }
-        Ok(())
+        Ok(listing)
     }
 
     pub(crate) fn is_archive(&self, source: &CopySource) -> Result<bool> {

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use rustix::fs::OFlags;
 
 use crate::cache::key::KeyHasher;
+use crate::cache::listing::Listing;
 use crate::executor::cancel::CancelToken;
 use crate::source::entry::{Entry, FileStamp, Kind};
 use crate::source::view::View;
@@ -60,10 +61,11 @@ impl Fingerprints {
         generations.put(stamp, digest.clone());
     }
 
-    /// Feeds `entries`, which are relative to `base`, into `hasher` in order.
+    /// Feeds `entries`, which are relative to `base`, into `hasher` and `listing` in order.
     pub(crate) fn hash_entries(
         &self,
         hasher: &mut KeyHasher,
+        listing: &mut Listing,
         view: &View,
         base: &Path,
         entries: &[Entry],
@@ -71,6 +73,7 @@ impl Fingerprints {
     ) -> Result<()> {
         let contents = self.content_digests(view, base, entries, cancel)?;
         for (entry, content) in entries.iter().zip(contents) {
+            listing.push(base, entry, content.as_ref());
             hasher.path(&entry.path);
             hasher.number(u64::from(entry.meta.mode));
             hasher.number(u64::from(entry.meta.uid) << 32 | u64::from(entry.meta.gid));

@@ -23,6 +23,7 @@ use orc_image::store::cache_mount::CacheMount;
 use orc_notation::digest::Digest;
 
 use crate::cache::key::KeyHasher;
+use crate::cache::listing::Listing;
 use crate::cache::step_cache::StepContext;
 use crate::copy::select::Selector;
 use crate::copy::{CopySource, copy_whole};
@@ -49,19 +50,22 @@ pub(crate) struct Mounts {
     /// Additional environment variables.
     pub(crate) env: Vec<String>,
     /// Held while the step runs.
-    caches: Vec<CacheMount>,
+    pub(crate) caches: Vec<CacheMount>,
 }
 
 type TreeLookup<'a> = &'a (dyn Fn(usize) -> Result<Tree> + Sync);
 
 /// Adds the mounts of a step to its cache key. The contents of secrets, SSH agents and cache mounts are left
-/// out: the result must not depend on them.
+/// out: the result must not depend on them. Returns the files of contexts that the key covers.
 pub(crate) async fn add_to_key(
     shared: &Arc<BuildState>,
     hasher: &mut KeyHasher,
     mounts: &[Mount],
+    context: &StepContext,
     trees: TreeLookup<'_>,
-) -> Result<()> {
+) -> Result<Listing> {
+    let mut listing = Listing::default();
+    let origin = |from: &Option<usize>| from.map_or_default(|from| context.origin(from));
     hasher.number(mounts.len() as u64);
     for mount in mounts {
         match mount {
@@ -73,7 +77,8 @@ pub(crate) async fn add_to_key(
             } => {
                 hasher.list(&["bind", target]);
                 hasher.number(u64::from(*writable));
-                hash_source(shared, hasher, *from, source, trees).await?;
+                let files = hash_source(shared, hasher, *from, source, trees).await?;
+                listing.append(&origin(from), &files);
             }
             Mount::Cache {
                 id,
@@ -89,7 +94,8 @@ pub(crate) async fn add_to_key(
                 hasher.number(u64::from(*readonly));
                 hasher.number(u64::from(*mode));
                 hasher.number(u64::from(owner.0) << 32 | u64::from(owner.1));
-                hash_source(shared, hasher, *from, source, trees).await?;
+                let files = hash_source(shared, hasher, *from, source, trees).await?;
+                listing.append(&origin(from), &files);
             }
             Mount::Tmpfs {
                 target,
@@ -133,7 +139,7 @@ pub(crate) async fn add_to_key(
             }
         }
     }
-    Ok(())
+    Ok(listing)
 }
 
 async fn hash_source(
@@ -142,33 +148,48 @@ async fn hash_source(
     from: Option<usize>,
     source: &str,
     trees: TreeLookup<'_>,
-) -> Result<()> {
+) -> Result<Listing> {
     let Some(from) = from else {
         hasher.text("empty");
-        return Ok(());
+        return Ok(Listing::default());
     };
     hasher.text(source);
     match trees(from)? {
-        Tree::Layers(chain) => hasher.text(chain.identity().as_str()),
+        Tree::Layers(chain) => {
+            hasher.text(chain.identity().as_str());
+            Ok(Listing::default())
+        }
         Tree::Context(view) => {
             let (task_shared, source) = (shared.clone(), source.to_owned());
-            let digest =
-                blocking(move || Ok(select_and_hash(&task_shared, &view, &source)?.1)).await?;
+            let (_, digest, files) =
+                blocking(move || select_and_hash(&task_shared, &view, &source)).await?;
             hasher.text(digest.as_str());
+            Ok(files)
         }
     }
-    Ok(())
 }
 
-/// Selects `source` in a context, and returns it with the digest of its contents. Blocking.
-fn select_and_hash(shared: &BuildState, view: &View, source: &str) -> Result<(CopySource, Digest)> {
+/// Selects `source` in a context, and returns it with the digest and the listing of its contents. Blocking.
+fn select_and_hash(
+    shared: &BuildState,
+    view: &View,
+    source: &str,
+) -> Result<(CopySource, Digest, Listing)> {
     let selected = Selector::new(view, &shared.cancel).select_literal(source)?;
     let mut hasher = KeyHasher::new("part of a context");
+    let mut files = Listing::default();
     for entries in [std::slice::from_ref(&selected.entry), &selected.descendants] {
         let fingerprints = &shared.fingerprints;
-        fingerprints.hash_entries(&mut hasher, view, &selected.path, entries, &shared.cancel)?;
+        fingerprints.hash_entries(
+            &mut hasher,
+            &mut files,
+            view,
+            &selected.path,
+            entries,
+            &shared.cancel,
+        )?;
     }
-    Ok((selected, hasher.finish()))
+    Ok((selected, hasher.finish(), files))
 }
 
 pub(crate) async fn prepare(
@@ -435,17 +456,7 @@ fn bind_source_in_image(
     let found = shared.view(chain)?.resolve(Path::new(source))?;
     let lowers = chain.lowers(shared.layers())?;
     if writable {
-        let directory = shared.work_dir.create_subdir("written")?;
-        let (upper, work) = (directory.join("upper"), directory.join("work"));
-        fs::create_dir_all(&upper, 0o755)?;
-        fs::create_dir_all(&work, 0o700)?;
-        let writable = UpperLayer {
-            upper: &upper,
-            work: &work,
-            volatile: true,
-        };
-        let mount = mount_overlay(&lowers, Some(writable), &shared.empty_dir)?;
-        return Ok(shared.work_dir.mount(&mount, "image")?.join(found.path));
+        return Ok(mount_scratch(shared, &lowers)?.join(found.path));
     }
     let key = chain.identity();
     let mut paths = shared.mount_paths.lock();
@@ -458,13 +469,28 @@ fn bind_source_in_image(
     Ok(path.join(found.path))
 }
 
+/// Mounts `lowers` under a writable layer that is discarded with the build.
+pub(crate) fn mount_scratch(shared: &BuildState, lowers: &[PathBuf]) -> Result<PathBuf> {
+    let directory = shared.work_dir.create_subdir("written")?;
+    let (upper, work) = (directory.join("upper"), directory.join("work"));
+    fs::create_dir_all(&upper, 0o755)?;
+    fs::create_dir_all(&work, 0o700)?;
+    let writable = UpperLayer {
+        upper: &upper,
+        work: &work,
+        volatile: true,
+    };
+    let mount = mount_overlay(lowers, Some(writable), &shared.empty_dir)?;
+    shared.work_dir.mount(&mount, "image")
+}
+
 fn bind_source_in_context(
     shared: &BuildState,
     view: &View,
     source: &str,
     writable: bool,
 ) -> Result<PathBuf> {
-    let (selected, digest) = select_and_hash(shared, view, source)?;
+    let (selected, digest, _) = select_and_hash(shared, view, source)?;
     if !writable && let Some(path) = shared.mount_paths.lock().get(&digest) {
         return Ok(path.clone());
     }

@@ -16,6 +16,8 @@ use orc_linux::root::Root;
 use orc_notation::digest::Digest;
 
 use crate::cache::key::KeyHasher;
+use crate::cache::listing::Listing;
+use crate::cache::miss::Lookup;
 use crate::cache::step_cache::{StepContext, StepResult, UpperDir};
 use crate::copy::copy_input::{CopyInput, Selection};
 use crate::copy::owner::{Ids, Owner};
@@ -94,15 +96,21 @@ async fn execute_copy(
     let job = CopyJob::prepare(shared, &context, copy).await?;
     let origin_key = job.origin_key(shared, &context, tree)?;
     let mut keys: Vec<Digest> = origin_key.into_iter().collect();
+    let mut lookup = Lookup {
+        is_independent: job.copy.link,
+        ..Lookup::new(&keys)
+    };
     if let Some(cached) = context.find_cached(shared, &keys).await? {
+        context.observe(shared, lookup, true).await?;
         return Ok(cached);
     }
     on_start();
     let selections = job.select_files(shared, tree).await?;
-    let (key, selections) = job.content_key(shared, &context, selections).await?;
+    let (key, files, selections) = job.content_key(shared, &context, selections).await?;
     keys.push(key);
+    (lookup.keys, lookup.files) = (keys.clone(), files);
     let _key_lock = context.lock(shared, &keys).await;
-    if let Some(cached) = context.find_cached(shared, &keys).await? {
+    if let Some(cached) = context.look_up(shared, lookup).await? {
         return Ok(cached);
     }
     let (task_shared, parent) = (shared.clone(), context.parent.clone());
@@ -130,7 +138,7 @@ pub(crate) async fn create_workdir(
     hasher.text(user);
     let keys = vec![hasher.finish()];
     let _key_lock = context.lock(shared, &keys).await;
-    if let Some(cached) = context.find_cached(shared, &keys).await? {
+    if let Some(cached) = context.look_up(shared, Lookup::new(&keys)).await? {
         return Ok(cached);
     }
     shared.report_state(step, StepState::Running);
@@ -352,14 +360,24 @@ impl CopyJob {
         shared: &Arc<BuildState>,
         context: &StepContext,
         selections: Vec<Selection>,
-    ) -> Result<(Digest, Vec<Selection>)> {
+    ) -> Result<(Digest, Listing, Vec<Selection>)> {
         let mut hasher = self.hasher(shared, context, "copy");
         let task_shared = shared.clone();
+        let origins = Vec::from_iter(self.copy.from.iter().map(|from| match from {
+            CopyFrom::Tree { step, .. } => Some(context.origin(*step)),
+            CopyFrom::Url { .. } => Some("the download".to_owned()),
+            CopyFrom::Git { .. } => Some("the repository".to_owned()),
+            CopyFrom::Empty | CopyFrom::Inline(_) => None,
+        }));
         blocking(move || {
-            for selection in &selections {
-                selection.hash(&task_shared, &mut hasher)?;
+            let mut listing = Listing::default();
+            for (selection, origin) in selections.iter().zip(origins) {
+                let files = selection.hash(&task_shared, &mut hasher)?;
+                if let Some(origin) = origin {
+                    listing.append(&origin, &files);
+                }
             }
-            Ok((hasher.finish(), selections))
+            Ok((hasher.finish(), listing, selections))
         })
         .await
     }

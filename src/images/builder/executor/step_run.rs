@@ -11,9 +11,10 @@ use orc_base::{Context, Error, Id, Result};
 use orc_host::image::build::{BuildEvent, StepState};
 use orc_host::stream::Output;
 use orc_image::store::snapshot::Snapshot;
-use orc_notation::digest::Digest;
 
+use crate::cache::miss::Lookup;
 use crate::cache::step_cache::{StepContext, StepResult, UpperDir};
+use crate::executor::debug::FailedRun;
 use crate::executor::mounts::{self, Mounts};
 use crate::executor::shared::BuildState;
 use crate::executor::step_copy::{Tree, base_hasher, restore_workdir};
@@ -25,6 +26,8 @@ pub(crate) struct StepFailure {
     pub(crate) error: Error,
     /// Set if the command ran and exited.
     pub(crate) exit_code: Option<i32>,
+    /// Set if the command was attempted.
+    pub(crate) run: Option<Box<FailedRun>>,
 }
 
 impl From<Error> for StepFailure {
@@ -32,6 +35,7 @@ impl From<Error> for StepFailure {
         Self {
             error,
             exit_code: None,
+            run: None,
         }
     }
 }
@@ -44,9 +48,10 @@ pub(crate) async fn run(
     run: &Run,
     tree_of: &(dyn Fn(usize) -> Result<Tree> + Sync),
 ) -> Result<StepResult, StepFailure> {
-    let keys = vec![cache_key(shared, &context, run, tree_of).await?];
+    let lookup = cache_key(shared, &context, run, tree_of).await?;
+    let keys = lookup.keys.clone();
     let _key_lock = context.lock(shared, &keys).await;
-    if let Some(cached) = context.find_cached(shared, &keys).await? {
+    if let Some(cached) = context.look_up(shared, lookup).await? {
         return Ok(cached);
     }
     let permit = shared.step_permits.acquire().await;
@@ -74,18 +79,27 @@ pub(crate) async fn run(
         });
     };
     let code = shared.runner.run(&command, &output).await;
-    let code = code.context(|| format!("process {:?}", run.argv.join(" ")))?;
-    if code != 0 {
-        return Err(StepFailure {
-            error: Error::invalid(format!(
-                "process {:?} did not complete successfully: exit code: {code}",
-                run.argv.join(" ")
-            )),
-            exit_code: Some(code),
-        });
-    }
-    drop((mounts, permit));
-    Ok(context.commit(shared, upper, keys).await?)
+    let process = || format!("process {:?}", run.argv.join(" "));
+    let (error, exit_code) = match code.context(process) {
+        Ok(0) => {
+            drop((mounts, permit));
+            return Ok(context.commit(shared, upper, keys).await?);
+        }
+        Ok(code) => {
+            let text = format!(
+                "{} did not complete successfully: exit code: {code}",
+                process()
+            );
+            (Error::invalid(text), Some(code))
+        }
+        Err(error) => (error, None),
+    };
+    let step = command;
+    Err(StepFailure {
+        error,
+        exit_code,
+        run: Some(Box::new(FailedRun { step, mounts })),
+    })
 }
 
 fn run_step(
@@ -124,7 +138,7 @@ async fn cache_key(
     context: &StepContext,
     run: &Run,
     tree_of: &(dyn Fn(usize) -> Result<Tree> + Sync),
-) -> Result<Digest> {
+) -> Result<Lookup> {
     let mut hasher = base_hasher(shared, "run", Some(&context.parent));
     hasher.text(&shared.runner.settings());
     hasher.list(&run.argv);
@@ -142,6 +156,9 @@ async fn cache_key(
         hasher.text(&file.path);
         hasher.bytes(&file.bytes);
     }
-    mounts::add_to_key(shared, &mut hasher, &run.mounts, tree_of).await?;
-    Ok(hasher.finish())
+    let files = mounts::add_to_key(shared, &mut hasher, &run.mounts, context, tree_of).await?;
+    Ok(Lookup {
+        files,
+        ..Lookup::new(&[hasher.finish()])
+    })
 }

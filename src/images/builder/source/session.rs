@@ -83,7 +83,7 @@ pub(crate) async fn remove_excluded(
     .context(|| "remove excluded files from the mirrors of the build context")
 }
 
-fn dockerfile_name(shared: &BuildState) -> &str {
+pub(crate) fn dockerfile_name(shared: &BuildState) -> &str {
     let (DockerfileSource::Path(name)
     | DockerfileSource::Session { path: name, .. }
     | DockerfileSource::Text { name, .. }) = &shared.request.spec.dockerfile;

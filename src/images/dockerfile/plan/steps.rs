@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
 
-use crate::graph::{CopyFrom, Op, Source, Step, StepId};
+use crate::graph::{CopyFrom, Op, Source, Step, StepId, Written};
 
 /// The size limit of a plan's text. A small Dockerfile can expand a long variable many times.
 const MAX_BYTES: usize = 64 << 20;
@@ -77,6 +77,7 @@ impl Steps {
             },
             history: None,
             op: Op::Source(source.clone()),
+            written: Written::default(),
         };
         let id = self.add(None, step)?;
         self.sources.insert(source.clone(), id);
@@ -123,5 +124,5 @@ fn estimated_size(step: &Step) -> usize {
             })
             .sum(),
     };
-    op_bytes + step.text.len() + 200
+    op_bytes + lengths(&step.written.variables) + step.text.len() + 200
 }

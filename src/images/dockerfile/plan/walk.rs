@@ -10,7 +10,7 @@ use orc_host::image::History;
 use orc_registry::oci::config::ConfigFile;
 use orc_registry::oci::platform::Platform;
 
-use crate::graph::{Bases, Op, Source, Step, StepId};
+use crate::graph::{Bases, Op, Source, Step, StepId, Written};
 use crate::plan::arguments::Globals;
 use crate::plan::findings::Findings;
 use crate::plan::stages::{Origin, ResolvedStage, Stages};
@@ -155,6 +155,7 @@ impl Planner<'_, '_> {
             line: node.stage.from.line,
             history: None,
             op: Op::Source(source.clone()),
+            written: Written::default(),
         };
         state.result = Some(self.steps.add_base(index, step, source)?);
         Ok(state)
@@ -262,9 +263,34 @@ impl Planner<'_, '_> {
             text,
             line: location.line,
             history: Some(history),
+            written: written(state, location, &op),
             op,
         };
         state.result = Some(self.steps.push(index, step)?);
         Ok(())
+    }
+}
+
+fn written(state: &StageState, location: &Location, op: &Op) -> Written {
+    let (environment, is_run) = (&state.environment, matches!(op, Op::Run(_)));
+    let references = location.text.split('$').skip(1).filter(|_| !is_run);
+    let names: BTreeSet<&str> = references
+        .filter_map(|rest| {
+            let mut words = rest
+                .trim_start_matches('{')
+                .split(|c: char| !c.is_alphanumeric() && c != '_');
+            words.next()
+        })
+        .collect();
+    let entry = |name: &&str| Some(format!("{name}={}", environment.get(name)?));
+    let arguments = state.arguments.iter().filter(|argument| {
+        (is_run || names.contains(argument.name.as_str()))
+            && argument.default.is_some()
+            && argument.default.as_deref() == environment.get(&argument.name)
+    });
+    Written {
+        text: location.text.clone(),
+        variables: names.iter().filter_map(entry).collect(),
+        arguments: arguments.map(|argument| argument.name.clone()).collect(),
     }
 }

@@ -83,6 +83,11 @@ impl Store {
         cache.records.get(key).cloned()
     }
 
+    /// Whether there is a record for `key`. This does not count as a use.
+    pub fn cache_contains(&self, key: &Digest) -> bool {
+        self.0.cache.lock().records.get(key).is_some()
+    }
+
     /// Adds a record and fills in its size. Its layer and blob must be in the store.
     pub fn cache_put(&self, _ingest: &Ingest, mut record: CacheRecord) -> Result<()> {
         let layer = match &record.layer {
