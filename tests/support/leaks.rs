@@ -174,9 +174,11 @@ fn walk(directory: &Path, found: &mut BTreeSet<String>) {
         {
             walk(&path, found);
         }
-        // These indexes persist after their first use, even when empty: the build cache, and the records of
-        // when and by whom images were last pulled.
+        // These indexes persist after their first use, even when empty: the build cache, the summaries of past
+        // builds (but not their listings), and the records of when and by whom images were last pulled.
         let is_index = path.ends_with("images/cache.json")
+            || path.ends_with("images/cache-inputs")
+            || (directory.ends_with("images/cache-inputs") && path.extension().is_none())
             || path.ends_with("data/pulled.json")
             || path.ends_with("data/cluster-images.json");
         if !is_index {

@@ -10,7 +10,7 @@ pub(crate) mod shared;
 pub(crate) mod step_copy;
 pub(crate) mod step_run;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
@@ -96,7 +96,7 @@ pub(crate) async fn execute(
                 shared.cancel.cancel();
                 tasks.shutdown().await;
                 report_failure(shared, plan, id, &failure, &outcomes);
-                history.save(shared, &outcomes).await;
+                history.save(shared, &cached_steps(&outcomes)).await;
                 let mut error = failure.error.within(step_location(shared, &plan.steps[id]));
                 if let Some(shell) = shared.request.spec.debug
                     && let Err(why) = debug::open_shell(shared, failure.run, shell).await
@@ -108,9 +108,15 @@ pub(crate) async fn execute(
             }
         }
     }
-    history.save(shared, &outcomes).await;
+    history.save(shared, &cached_steps(&outcomes)).await;
     let all = outcomes.into_iter().collect::<Option<Vec<_>>>();
     all.ok_or_else(|| Error::internal("dependency cycle between build steps"))
+}
+
+/// The steps whose results are in the build cache.
+fn cached_steps(outcomes: &[Option<Outcome>]) -> HashSet<StepId> {
+    let has_keys = |id: &StepId| matches!(&outcomes[*id], Some(Outcome::Built(result)) if !result.keys.is_empty());
+    (0..outcomes.len()).filter(has_keys).collect()
 }
 
 fn report_failure(
@@ -278,7 +284,17 @@ impl Job {
     async fn step_context(&self, step: &Step) -> Result<StepContext> {
         let use_cache = self.shared.uses_cache(&step.stage);
         let explain = |parent: &LayerChain| {
-            Explainer::new(&self.shared, &self.history, self.id, parent, &self.inputs)
+            let chains = self.inputs.iter().filter_map(|(id, tree)| match tree {
+                Tree::Layers(chain) => Some((*id, chain)),
+                Tree::Context(_) => None,
+            });
+            Explainer::new(
+                &self.shared,
+                &self.history,
+                self.id,
+                parent,
+                &chains.collect(),
+            )
         };
         let with_parent = |parent: LayerChain| StepContext {
             explainer: Some(explain(&parent)),

@@ -17,7 +17,6 @@ use orc_host::image::build::ContextSource;
 use orc_notation::digest::Digest;
 
 use crate::cache::key::KeyHasher;
-use crate::executor::Outcome;
 use crate::executor::shared::BuildState;
 use crate::source::session;
 
@@ -126,12 +125,13 @@ impl History {
         })
     }
 
-    /// Records the build, whether it has succeeded or not. An unchanged one writes nothing.
-    pub(crate) async fn save(&self, shared: &Arc<BuildState>, outcomes: &[Option<Outcome>]) {
+    /// Records the build, whether it has succeeded or not. `cached` are the steps whose results are now in the
+    /// cache. An unchanged build writes nothing.
+    pub(crate) async fn save(&self, shared: &Arc<BuildState>, cached: &HashSet<StepId>) {
         let Some(id) = self.id.clone() else { return };
         let mut build = self.current.clone();
         for (number, step) in instructions(&self.plan) {
-            let is_cached = matches!(&outcomes[number], Some(Outcome::Built(result)) if !result.keys.is_empty());
+            let is_cached = cached.contains(&number);
             let visit = self.visits.lock().remove(&number).filter(|_| is_cached);
             let unfinished = || {
                 let earlier = self.earlier.get(&number).cloned().flatten();

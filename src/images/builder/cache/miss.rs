@@ -14,7 +14,6 @@ use orc_notation::digest::Digest;
 use crate::cache::history::{History, StepRecord, Visit, short_digest};
 use crate::cache::listing::Listing;
 use crate::executor::shared::BuildState;
-use crate::executor::step_copy::Tree;
 use crate::rootfs::layer_chain::LayerChain;
 
 /// How many files, and how many other inputs, are named for one step.
@@ -49,13 +48,13 @@ impl Lookup {
 }
 
 impl Explainer {
-    /// `trees` are the results of the step's dependencies.
+    /// `chains` are the images and stages among the step's dependencies.
     pub(crate) fn new(
         shared: &BuildState,
         history: &Arc<History>,
         id: StepId,
         parent: &LayerChain,
-        trees: &BTreeMap<StepId, Tree>,
+        chains: &BTreeMap<StepId, &LayerChain>,
     ) -> Self {
         let (plan, step) = (&history.plan, &history.plan.steps[id]);
         let base = step.op.parent().map(|parent| &plan.steps[parent]);
@@ -63,7 +62,7 @@ impl Explainer {
         let record = StepRecord {
             parent: parent.identity().short().to_owned(),
             base: base.map(|base| base.text.rsplit(' ').next().unwrap_or_default().to_owned()),
-            inputs: named_inputs(shared, plan, id, trees),
+            inputs: named_inputs(shared, plan, id, chains),
             ..StepRecord::new(step)
         };
         Self {
@@ -258,7 +257,7 @@ fn named_inputs(
     shared: &BuildState,
     plan: &Plan,
     id: StepId,
-    trees: &BTreeMap<StepId, Tree>,
+    chains: &BTreeMap<StepId, &LayerChain>,
 ) -> BTreeMap<String, String> {
     let (step, mut inputs) = (&plan.steps[id], BTreeMap::new());
     let mut add = |name: &str, value: &str| drop(inputs.insert(name.into(), short_digest(value)));
@@ -288,7 +287,7 @@ fn named_inputs(
             for mount in &run.mounts {
                 if let Mount::Bind { from, target, .. } | Mount::Cache { from, target, .. } = mount
                     && let Some(from) = from
-                    && let Some(Tree::Layers(chain)) = trees.get(from)
+                    && let Some(chain) = chains.get(from)
                 {
                     let name = format!("{}, mounted at {target},", origin(plan, *from));
                     add(&name, chain.identity().as_str());
