@@ -24,26 +24,33 @@ type Files<'a> = BTreeMap<(&'a [u8], &'a [u8]), &'a [u8; HEAD_BYTES]>;
 impl Listing {
     /// Adds an entry below `base`. `content` is the digest of a regular file.
     pub(crate) fn push(&mut self, base: &Path, entry: &Entry, content: Option<&Digest>) {
-        let prefix = |digest: &Digest| u64::from_str_radix(&digest.hex()[..16], 16).unwrap_or(0);
-        let content = match &entry.kind {
-            Kind::Symlink(target) => !prefix(&Digest::of(target)),
-            _ => content.map_or(entry.meta.device, prefix),
-        };
-        for number in [entry.meta.mode, entry.meta.uid, entry.meta.gid] {
-            self.0.extend(number.to_le_bytes());
+        self.0.extend_from_slice(&entry.meta.mode.to_le_bytes());
+        self.0.extend_from_slice(&entry.meta.uid.to_le_bytes());
+        self.0.extend_from_slice(&entry.meta.gid.to_le_bytes());
+        // A collision would only leave a file out of an explanation.
+        match (content, &entry.kind) {
+            (Some(digest), _) => self.push_prefix(digest),
+            (None, Kind::Symlink(target)) => self.push_prefix(&Digest::of(target)),
+            (None, _) => self.0.extend_from_slice(&entry.meta.device.to_le_bytes()),
         }
-        self.0.extend(content.to_le_bytes());
         let start = self.0.len();
-        for part in [base, &entry.path].map(|path| path.as_os_str().as_bytes()) {
-            if !part.is_empty() {
-                self.0.extend_from_slice(part);
-                self.0.push(b'/');
-            }
-        }
+        self.push_directory(base);
+        self.push_directory(&entry.path);
         if !entry.is_directory() && self.0.len() > start {
             self.0.pop();
         }
         self.0.push(0);
+    }
+
+    fn push_prefix(&mut self, digest: &Digest) {
+        self.0.extend_from_slice(&digest.hex().as_bytes()[..8]);
+    }
+
+    fn push_directory(&mut self, path: &Path) {
+        if !path.as_os_str().is_empty() {
+            self.0.extend_from_slice(path.as_os_str().as_bytes());
+            self.0.push(b'/');
+        }
     }
 
     /// Adds files that come from `origin`, such as `stage build`. It is empty for the main context.
