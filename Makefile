@@ -374,12 +374,12 @@ fuzz: needs-fuzz ## Fuzzes the parsers that docs/reference/fuzzing.md lists
 	done
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
-VM_STAGES ?= runtime engine systemd isolation apparmor drivers volumes nfs clusterfs wireguard package rpm lima provision app power
+VM_STAGES ?= runtime engine systemd isolation apparmor drivers volumes nfs clusterfs wireguard package as-docker rpm lima provision app power
 VM_SUITES ?= bookworm trixie
 VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils zstd
 
 vm: needs-vm deps-test images dist ## Tests the packages on Debian 12 and 13 in QEMU, with systemd, cgroup v2, ufw and dockerd
-	$(call install,$(VM_PACKAGES))
+	$(call install,$(VM_PACKAGES) pip3:python3-pip)
 	for suite in $(VM_SUITES); do \
 		tests/vm/disk.sh $$suite target/vm/$$suite/base && \
 		$(LINTED) ORC=$(ORC) VM_SUITE=$$suite tests/vm/run.sh $(VM_STAGES) || exit; \
