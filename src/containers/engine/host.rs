@@ -576,6 +576,9 @@ impl orc_host::Networks for Engine {
         let (core, name) = (self.core.clone(), name.to_owned());
         run_to_completion(async move {
             overlays::check_local(&core, &name).await?;
+            if let Ok(record) = core.networks.find(&name) {
+                core.debug_sessions.end_on(&record.network.id).await;
+            }
             let record = core.networks.remove(&core.net, &name).await?;
             core.emit_network("destroy", &record);
             Ok(())

@@ -124,7 +124,13 @@ async fn find(
         Err(error) if error.kind() == Kind::NotFound => Err(error),
         Err(error) => return Err(error),
     };
-    let project = flags.load_or_name(&[]).ok();
+    let loaded = flags.load_or_name(&[]);
+    // Many a service is named after an image, and files that do not load may have one.
+    let is_no_service = match &loaded {
+        Ok(project) => project.service(name).is_none(),
+        Err(error) => error.kind() == Kind::NotFound || name.contains([':', '/', '@']),
+    };
+    let project = loaded.ok();
     let (membership, project_name) = (
         session.membership().await?,
         project.as_ref().map(|project| &*project.name),
@@ -136,14 +142,7 @@ async fn find(
         return Ok(DebugTarget::Container(id));
     }
     match local {
-        // Many a service is named after an image.
-        Err(error)
-            if project
-                .as_ref()
-                .is_none_or(|project| project.service(name).is_none()) =>
-        {
-            find_image(host, name, error).await
-        }
+        Err(error) if is_no_service => find_image(host, name, error).await,
         local => local,
     }
 }

@@ -56,6 +56,15 @@ impl Sessions {
             .await;
     }
 
+    /// Ends the sessions that have joined a network for a stopped container, which itself does not keep that in use.
+    pub(crate) async fn end_on(&self, network: &Id) {
+        self.end(|session| {
+            let mut attachments = session.record.attachments.iter();
+            !session.is_live && attachments.any(|attachment| attachment.network == *network)
+        })
+        .await;
+    }
+
     /// Waits until no session uses the container's layer.
     pub(crate) async fn wait_for(&self, container: &Id) {
         self.wait_until_none(|session| session.has_target(container))

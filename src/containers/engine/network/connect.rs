@@ -230,11 +230,17 @@ async fn persist(
     Ok(())
 }
 
-/// The endpoints of the running containers on a network.
+/// The endpoints of the running containers on a network. A debug session is no container, and ends with the network.
 pub(crate) fn network_endpoints(core: &Core, network: &orc_base::Id) -> Vec<NetworkEndpoint> {
+    let sessions = core.debug_sessions.records();
     core.net
         .sandboxes()
         .into_iter()
+        .filter(|sandbox| {
+            sessions
+                .iter()
+                .all(|session| session.id != sandbox.container)
+        })
         .filter_map(|sandbox| {
             let endpoint = sandbox.endpoint(network)?;
             Some(NetworkEndpoint {
