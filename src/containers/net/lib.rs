@@ -31,7 +31,7 @@ mod worker;
 mod tests;
 
 pub use crate::dns::cluster::ClusterNames;
-pub use crate::dns::zone::HostLookup;
+pub use crate::dns::zone::{HOST_NAMES, HostLookup};
 pub use crate::kernel::netns::{adopt as pin_namespace, allow_ipv6};
 pub use crate::net::{Config, Net, dial_from_namespace};
 pub use crate::ports::claims::{PortClaims, ReleasePorts};

@@ -39,6 +39,7 @@ facts() {
 # Prints a sed script that hides the differences in the manual's row `What a container has in addition`.
 deliberate() {
     has() { grep -q "^$1" /tmp/observe/all; }
+    echo '/^hosts .*\.docker\.internal$/d'
     if [ "${2:-}" = build ]; then
         echo '/^(mount|may write to) .etc.(hosts|resolv.conf)|^fd 0|^sysctl net.ipv4.(ip_unpriv|ping)|^oom_score_adj|^node in .dev.shm/d'
         echo '/^hosts /{/extra/!d}; /^mount /{s/ (tmpfs|overlay) / /; s/,no(dev|exec)//g; s/ master//}'

@@ -12,9 +12,9 @@ use std::path::Path;
 use orc_base::{Context, Result, bridge_net};
 use orc_host::container::sandbox::{DnsPolicy, SandboxSpec};
 use orc_host::container::{ContainerSpec, NetworkMode};
-use orc_net::Config;
 use orc_net::dns::resolv::{EMBEDDED_DNS_ADDRESS, ResolvConf, render_hosts, render_resolv_conf};
 use orc_net::model::Sandbox;
+use orc_net::{Config, HOST_NAMES};
 
 use crate::network::networks::DEFAULT_NETWORK;
 use crate::state::records::Attachment;
@@ -211,7 +211,14 @@ fn hosts(params: &Params<'_>) -> Result<String> {
         } else {
             ""
         };
-        return Ok([header, &host_network_hosts(&extra), &aliases].concat());
+        let mut text = host_network_hosts(&extra);
+        // orc's DNS server, which has these names elsewhere, does not serve the host's network.
+        for name in HOST_NAMES.into_iter().filter(|_| !is_pod) {
+            if !text.split_whitespace().any(|word| word == name) {
+                text.push_str(&format!("{}\t{name}\n", host()));
+            }
+        }
+        return Ok([header, &text, &aliases].concat());
     }
     let addresses: Vec<IpAddr> = params
         .sandbox

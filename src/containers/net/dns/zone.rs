@@ -23,7 +23,7 @@ use crate::dns::cluster::{ClusterZone, unqualified};
 use crate::model::{Endpoint, Network, Sandbox};
 
 /// The names that Docker Desktop has for the host.
-const HOST_NAMES: [&str; 2] = ["host.docker.internal", "gateway.docker.internal"];
+pub const HOST_NAMES: [&str; 2] = ["host.docker.internal", "gateway.docker.internal"];
 
 /// Returns the addresses of one of the host's names for a container. The last argument is the address of the bridge
 /// through which it reaches the host, if it may.
