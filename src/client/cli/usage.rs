@@ -225,6 +225,8 @@ fn flag_advice(command: &Command, path: &[String], error: &Error) -> Option<Stri
     if path.len() == 1 {
         has_flag(command.find_subcommand("compose")?, true)
             .then(|| format!("put it after the command, as in `orc up {flag}`"))
+    } else if flag == "--debug" && path.last().is_some_and(|name| name == "up") {
+        Some("`orc compose build --debug` opens a shell in a failed step".to_owned())
     } else {
         // A letter such as `-v` has many meanings.
         has_flag(command, matches!(flag, "-c" | "-H"))

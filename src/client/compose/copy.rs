@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::record::definition::{members_mut, remove};
+use crate::document::{members_mut, remove};
 
 /// Labels and variables from which a reverse proxy takes host names.
 const ROUTING_PREFIXES: [&str; 5] = [

@@ -7,6 +7,7 @@
 
 pub mod converge;
 pub mod copy;
+pub mod document;
 pub mod events;
 pub mod grants;
 pub mod graph;

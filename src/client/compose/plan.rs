@@ -9,7 +9,7 @@ mod builds;
 pub(crate) mod claims;
 pub mod client_steps;
 pub mod cluster_action;
-pub(crate) mod compare;
+pub mod compare;
 pub(crate) mod decide;
 mod describe;
 mod down;

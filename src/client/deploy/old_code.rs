@@ -9,14 +9,16 @@ use orc_commands::build::inputs::{ChangedFile, DOCKERFILE, Difference, directori
 use orc_compose::key_files::KeyFiles;
 use orc_compose::model::Project;
 use orc_compose::model::service::{Build, Service};
-use orc_compose::plan::{BuildPolicy, PullPolicy, Up};
+use orc_compose::plan::compare::divergence;
+use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Up};
 use orc_compose::record::Location;
-use orc_compose::record::paths::{mounted_files, relative_path};
+use orc_compose::record::paths::{binds, mounted_files, relative_path};
 use orc_compose::state::{names, stale_mounts};
 use orc_compose::watch::rules::rules;
 use orc_dockerfile::syntax::ignore::Ignore;
 use orc_notation::reference;
 
+use crate::backup::environment::is_data;
 use crate::built::Records;
 use crate::context::ProjectContext;
 use crate::submit::digests;
@@ -44,14 +46,14 @@ pub async fn kept_images(context: &ProjectContext<'_>, up: &Up) -> Vec<String> {
         .filter(|service| service.build.is_some() && is_refreshed(service));
     let refreshed = BTreeSet::from_iter(refreshed.map(|it| it.image_name(&project.name)));
     let is_kept = |service: &&Service| !refreshed.contains(&service.image_name(&project.name));
-    images(context, services.into_iter().filter(is_kept)).await
+    images(context, services.into_iter().filter(is_kept), up.recreate).await
 }
 
 /// All that is outdated in running services, for `why`.
 pub async fn explain(context: &ProjectContext<'_>, services: &[String]) -> Result<Vec<String>> {
     let project = context.project;
     let defined = services.iter().filter_map(|name| project.service(name));
-    let mut findings = images(context, defined).await;
+    let mut findings = images(context, defined, Recreate::Never).await;
     if context.location == Location::Host {
         let mut containers = context.containers(services).await?;
         containers.retain(|it| names::belongs_to_any(it, services) && !names::is_one_off(it));
@@ -110,6 +112,7 @@ pub async fn copies(context: &ProjectContext<'_>, services: &[String]) -> Result
 async fn images<'p>(
     context: &ProjectContext<'p>,
     services: impl Iterator<Item = &'p Service>,
+    recreate: Recreate,
 ) -> Vec<String> {
     let project = context.project;
     let image_name = |service: &Service| reference::normalize(&service.image_name(&project.name));
@@ -139,7 +142,7 @@ async fn images<'p>(
         drop_incidental(project, &build, &mut difference.files);
         let mut findings = Vec::new();
         for service in users {
-            findings.extend(describe(context, service, &build, &difference).await);
+            findings.extend(describe(context, service, &build, &difference, recreate).await);
         }
         Some(findings)
     });
@@ -147,7 +150,8 @@ async fn images<'p>(
     findings.into_iter().flatten().flatten().collect()
 }
 
-/// Drops key files, which no build gets, and what `COPY . .` takes only by accident: Compose files and those of editors.
+/// Drops key files, which no build gets, and what `COPY . .` takes only by accident: Compose files, those of editors, and
+/// the data that services write, such as logs.
 fn drop_incidental(project: &Project, build: &Build, files: &mut Vec<ChangedFile>) {
     if files.is_empty() {
         return;
@@ -155,11 +159,24 @@ fn drop_incidental(project: &Project, build: &Build, files: &mut Vec<ChangedFile
     let roots = || directories(build).map(|(_, root)| root);
     let keys = KeyFiles::of(project).find_near(roots().collect::<Vec<_>>().into_iter());
     let editors = Ignore::from_patterns(&ALWAYS_IGNORED.map(String::from)).unwrap_or_default();
+    let mounts = project
+        .services
+        .values()
+        .flat_map(|service| binds(project, service));
+    let mut written = BTreeSet::from_iter(
+        mounts
+            .filter(|(_, mount)| !mount.read_only)
+            .map(|(path, _)| path),
+    );
+    written.retain(|path| {
+        files.iter().any(|file| file.path.starts_with(path)) && is_data(project, path)
+    });
     files.retain(|file| {
         let name = roots().find_map(|root| file.path.strip_prefix(root).ok());
         let name = os::to_slash(name.unwrap_or(&file.path));
         // A top-level `.git` is listed only if an instruction names it.
         let is_incidental = project.files.contains(&file.path)
+            || written.iter().any(|path| file.path.starts_with(path))
             || editors.excludes(&name) && !name.starts_with(".git/");
         !keys.contains(&file.path) && (file.fate.is_named || !is_incidental)
     });
@@ -171,6 +188,7 @@ async fn describe(
     service: &Service,
     build: &Build,
     difference: &Difference,
+    recreate: Recreate,
 ) -> Option<String> {
     let project = context.project;
     let is_visible = |file: &&ChangedFile| {
@@ -179,7 +197,9 @@ async fn describe(
     };
     let mut files = Vec::from_iter(difference.files.iter().filter(is_visible));
     files.sort_by_key(|file| std::cmp::Reverse(file.modified));
-    let synced = synced(context, service, &files).await.unwrap_or_default();
+    let synced = synced(context, service, &files, recreate)
+        .await
+        .unwrap_or_default();
     files.retain(|file| !synced.contains(&file.path));
     let dockerfile = build.dockerfile_path();
     let settings = difference.settings.iter().map(|key| match &dockerfile {
@@ -217,11 +237,12 @@ fn is_mounted_over(service: &Service, copy: &str, file: &Path) -> bool {
 }
 
 /// Those of `files`, which have the newest first, that `watch` has put into the service's containers. A rule alone
-/// proves nothing, because `watch` may not have been running.
+/// proves nothing, because `watch` may not have been running, and a container that `up` recreates loses the files.
 async fn synced<'f>(
     context: &ProjectContext<'_>,
     service: &Service,
     files: &[&'f ChangedFile],
+    recreate: Recreate,
 ) -> Option<BTreeSet<&'f PathBuf>> {
     let own = std::slice::from_ref(&service.name);
     files.first().and(service.develop.as_ref())?;
@@ -245,6 +266,14 @@ async fn synced<'f>(
     let container = containers.find(|it| {
         names::belongs_to_any(it, own) && !names::is_one_off(it) && it.state.is_running()
     })?;
+    let stays = match recreate {
+        Recreate::Diverged if context.location == Location::Host => {
+            let observed = context.observe().await.ok()?;
+            divergence(context.project, service, &observed, &container).is_none()
+        }
+        recreate => recreate != Recreate::Force,
+    };
+    stays.then_some(())?;
     for (file, target) in covered.iter().take(MAX_FETCHED) {
         let is_current = file.is_in(&*context.host, &container.id, target).await;
         is_current.ok()?.then_some(())?;

@@ -54,6 +54,9 @@ pub(crate) struct Build {
     /// Print the equivalent `docker buildx bake` file without building
     #[arg(long)]
     print: bool,
+    /// Answer yes to all prompts
+    #[arg(short, long)]
+    yes: bool,
     /// Type of progress output
     #[arg(long, hide = true, value_enum)]
     progress: Option<Mode>,
@@ -89,7 +92,7 @@ impl Build {
             true => flags.load(&self.services)?,
             false => {
                 flags
-                    .load_with_consent(session, &self.services, false)
+                    .load_with_consent(session, &self.services, self.yes)
                     .await?
             }
         };
@@ -111,7 +114,9 @@ impl Build {
                 ..self.overrides()?
             },
         });
-        let context = flags.open_host_target(session, &project).await?;
+        let mut context = flags.open_host_target(session, &project).await?;
+        context.yes = self.yes || self.check;
+        orc_deploy::worktree::owner::confirm_change(&context, "replaces its images").await?;
         let plan = orc_deploy::commands::plan_images(&context, &goal).await?;
         let mut options = context.options;
         if debug.is_some() {

@@ -4,6 +4,7 @@ use clap::{Args, ValueEnum};
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::job::request::Change;
 use orc_compose::plan::{Down as DownOptions, RemoveImages};
+use orc_deploy::worktree::owner;
 use orc_notation::flags::time;
 
 use crate::project::ProjectFlags;
@@ -36,7 +37,7 @@ pub(crate) struct Down {
     /// Also remove one-off containers, and those of services that are not defined in the Compose file
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     remove_orphans: Option<bool>,
-    /// Do not ask before changing the data of a protected environment
+    /// Do not ask before changing a protected environment, or the project of another Git worktree
     #[arg(short, long)]
     yes: bool,
     /// Limit to these services
@@ -65,7 +66,9 @@ impl Down {
         let mut context = flags.open_for_change(session, &project).await?;
         context.yes = self.yes;
         if self.volumes {
-            orc_deploy::worktree::owner::confirm_removal(&context).await?;
+            owner::confirm_removal(&context).await?;
+        } else {
+            owner::confirm_change(&context, "removes its containers").await?;
         }
         let options = DownOptions {
             services: self.services,

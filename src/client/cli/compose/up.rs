@@ -21,7 +21,7 @@ use orc_deploy::protection::takeover::Takeover;
 use orc_deploy::scoped::check::require_socket;
 use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
 use orc_deploy::watch::runner::Watch;
-use orc_deploy::worktree::data::copy_from_main;
+use orc_deploy::worktree::data::{copy_from_main, forget_missing_files};
 use orc_deploy::worktree::owner;
 use orc_docker_api::Client;
 use orc_notation::flags::{service, time};
@@ -403,6 +403,12 @@ impl Up {
             IGNORE_ORPHANS,
             "--remove-orphans",
         )])?;
+        if self.copy_data {
+            let context = flags.open_for_release(session, &project).await?;
+            Box::pin(copy_from_main(&context, flags.base_load_options(&[])?)).await?;
+            drop(context);
+            forget_missing_files(&mut project);
+        }
         let options = foreground::Options {
             ansi: if self.no_color {
                 Ansi::Never
@@ -438,9 +444,6 @@ impl Up {
         let mut context = flags.open_for_release(session, &project).await?;
         context.yes = yes;
         owner::confirm_takeover(&context).await?;
-        if self.copy_data {
-            Box::pin(copy_from_main(&context, flags.base_load_options(&[])?)).await?;
-        }
         let suggest_copy = |failure: &Failure| {
             let kind = failure.error.as_ref().map(Error::kind);
             if kind == Some(Kind::Conflict) {

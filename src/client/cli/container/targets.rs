@@ -156,7 +156,10 @@ pub(crate) async fn find_if_service(session: &Session, name: &str) -> Option<(St
     let project = ProjectFlags::for_daemon(&session.endpoint)
         .load_offline()
         .ok()?;
-    containers::check_service(&project, name).ok()?;
+    let copy = project.worktree.as_ref();
+    if !copy.is_some_and(|copy| copy.containers.contains_key(name)) {
+        containers::check_service(&project, name).ok()?;
+    }
     let host = session.host().await.ok()?;
     let all = find_all(session, &*host, name, || Ok(project.clone()))
         .await

@@ -11,6 +11,7 @@ use orc_host::container::Content;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use crate::document::{items_mut, members_mut};
 use crate::load::effective::effective;
 use crate::load::normalize::normalize;
 use crate::load::typed;
@@ -22,7 +23,6 @@ use crate::model::{Finding, Project, default_platform};
 use crate::output::render;
 use crate::provider::invocation::ProgramStatus;
 use crate::record::FileRevision;
-use crate::record::definition::{items_mut, members_mut};
 use crate::state::config_hash;
 use crate::yaml::node::{Entry, Map, Node, Span, Value};
 use crate::yaml::source::Source;

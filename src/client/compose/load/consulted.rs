@@ -36,6 +36,13 @@ impl Consulted {
         edits.collect()
     }
 
+    /// The paths that were looked for, and had no text.
+    pub fn unread(&self) -> Vec<PathBuf> {
+        let texts = self.texts.lock();
+        let unread = texts.iter().filter(|(_, text)| text.is_none());
+        unread.map(|(path, _)| path.clone()).collect()
+    }
+
     /// Counts `edits` as seen, also those that the next load does not get to.
     pub fn accept(&self, edits: Texts) {
         self.texts.lock().extend(edits);

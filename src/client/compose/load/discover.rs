@@ -6,13 +6,20 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Kind, Result};
 
 use crate::load::environments::{Definitions, Selected};
-use crate::load::files::{self, COMPOSE_FILES, Files, OVERRIDE_FILES, PathKind};
+use crate::load::files::{self, COMPOSE_FILES, Files, PathKind};
 use crate::load::interpolate::Interpolation;
 use crate::load::reader::{Reader, not_found_as_invalid};
 use crate::load::remote::Address;
 use crate::model::environment::Environment;
 use crate::worktree::{Lookup, WorktreeCopy};
 use crate::yaml::node::{FieldPath, Node, Span};
+
+const OVERRIDE_FILES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
 
 /// The subset of the load options that discovery uses.
 pub(crate) struct DiscoveryOptions<'a> {

@@ -16,14 +16,6 @@ pub const COMPOSE_FILES: [&str; 4] = [
     "docker-compose.yaml",
 ];
 
-/// Default names of the file that is loaded after one of [`COMPOSE_FILES`], in order of preference.
-pub const OVERRIDE_FILES: [&str; 4] = [
-    "compose.override.yml",
-    "compose.override.yaml",
-    "docker-compose.override.yml",
-    "docker-compose.override.yaml",
-];
-
 /// The type of the filesystem entry at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathKind {
@@ -153,7 +145,7 @@ pub(crate) fn device_and_inode(directory: &Path) -> Result<Option<(u64, u64)>> {
 }
 
 /// Resolves symlinks in the longest existing prefix of `path`.
-pub(crate) fn resolve_symlinks(files: &dyn Files, path: &Path) -> PathBuf {
+pub fn resolve_symlinks(files: &dyn Files, path: &Path) -> PathBuf {
     let existing = path
         .ancestors()
         .find(|ancestor| files.stat(ancestor) != PathKind::Missing);

@@ -16,7 +16,7 @@ use crate::state::labels;
 use crate::state::observe::{Observed, label};
 
 /// Returns the reason a container must be recreated, or `None` if it is up to date.
-pub(crate) fn divergence(
+pub fn divergence(
     project: &Project,
     service: &Service,
     observed: &Observed,

@@ -9,6 +9,7 @@ use orc_host::exec::ExecSpec;
 use orc_host::swarm::SourceKind;
 use serde_json::Value;
 
+use crate::document::items_mut;
 use crate::load::{files, seccomp};
 use crate::model::Project;
 use crate::model::protection::{self, BACKUP, BackupHooks, BackupSettings};
@@ -83,36 +84,6 @@ pub fn describe(
         }
     }
     Ok(definition)
-}
-
-/// The items of a list in a Compose document.
-pub fn items_mut<'v>(
-    parent: &'v mut Value,
-    pointer: &str,
-) -> impl Iterator<Item = &'v mut Value> + use<'v> {
-    parent
-        .pointer_mut(pointer)
-        .and_then(Value::as_array_mut)
-        .into_iter()
-        .flatten()
-}
-
-pub fn members_mut<'v>(
-    parent: &'v mut Value,
-    pointer: &str,
-) -> impl Iterator<Item = (&'v String, &'v mut Value)> + use<'v> {
-    parent
-        .pointer_mut(pointer)
-        .and_then(Value::as_object_mut)
-        .into_iter()
-        .flatten()
-}
-
-/// Returns whether any of the keys was present.
-pub fn remove(parent: &mut Value, keys: &[&str]) -> bool {
-    parent
-        .as_object_mut()
-        .is_some_and(|members| keys.iter().filter_map(|key| members.remove(*key)).count() > 0)
 }
 
 struct Builder<'a> {

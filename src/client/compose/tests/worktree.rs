@@ -147,6 +147,7 @@ services:
       DB_HOST: laptop
       DB_PORT: 5432
       URLS: https://example.com/a,api.localhost,http://www.example.com
+      NAMES: "http://api.shop.localhost/ [http://[::1]:8080] localhost:8080."
       SAME: me@example.com example.com db:5432 localhost:80800 localhost:9000 é
 "#,
     );
@@ -187,13 +188,18 @@ services:
             "DB_HOST": "laptop",
             "DB_PORT": "25432",
             "URLS": "https://example.com.shop-search.localhost/a,api.shop-search.localhost,http://www.example.com",
+            "NAMES": "http://api.shop-search.localhost/ [http://[::1]:28080] localhost:28080.",
             "SAME": "me@example.com example.com db:5432 localhost:80800 localhost:9000 é",
         })
     );
 }
 
 /// Services and top-level sections as people write them. `N` becomes a number that differs between the parts of one file.
-const PARTS: [(&str, &str); 16] = [
+const PARTS: [(&str, &str); 17] = [
+    (
+        "sN: {image: a, ports: ['81N0:80']}\n  wN: {image: a, environment: {A: 'http://sN.shop.localhost/', B: 'http://[::1]:81N0.', C: 'host.docker.internal:81N0'}}",
+        "",
+    ),
     (
         "sN: {image: db, container_name: dbN, ports: ['543N:5432', '543N:5432/udp']}",
         "",
@@ -291,9 +297,12 @@ fn claims(project: &Project) -> BTreeSet<String> {
         for (_, address) in service.static_addresses() {
             claim("address", &address.to_string());
         }
-        let variables = service.environment.keys();
-        for key in service.labels.keys().chain(variables) {
-            claim("proxy", key);
+        for text in service
+            .labels
+            .values()
+            .chain(service.environment.values().flatten())
+        {
+            claim("address", text);
         }
         let routes = service
             .route

@@ -7,10 +7,10 @@ use std::fmt::Write as _;
 use orc_base::name::dns_label;
 use serde_json::Value;
 
-use crate::record::definition::{items_mut, members_mut, remove};
+use crate::document::{items_mut, members_mut, remove};
 use crate::worktree::port_candidates;
 
-const LOOPBACK: [&str; 2] = ["localhost", "127.0.0.1"];
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
 /// Names of the host that need no `extra_hosts`, and the usual address of the default bridge.
 const GATEWAYS: [&str; 3] = [
     "host.docker.internal",
@@ -29,6 +29,8 @@ struct MovedPort {
 pub(super) struct Addresses {
     ports: BTreeMap<u16, MovedPort>,
     hosts: BTreeMap<String, String>,
+    /// What the names of the original's services end with, in both spellings, and those of the copy's.
+    domains: ([String; 2], String),
     /// The ports in use in each network namespace, by the service that owns it.
     listening: BTreeMap<String, BTreeSet<u16>>,
 }
@@ -64,10 +66,17 @@ fn one_or_more(value: Option<&mut Value>) -> &mut [Value] {
 
 impl Addresses {
     /// Replaces the fixed ports and the routes' hosts. `stored` has the ports that earlier commands chose.
-    pub(super) fn assign(compose: &mut Value, project: &str, stored: &BTreeMap<u16, u16>) -> Self {
+    pub(super) fn assign(
+        compose: &mut Value,
+        original: &str,
+        project: &str,
+        stored: &BTreeMap<u16, u16>,
+    ) -> Self {
         let mut this = Self::default();
         let mut taken = BTreeSet::from_iter(stored.values().copied());
         let domain = format!("{}.localhost", dns_label(project));
+        let spellings = [original, &dns_label(original)].map(|name| format!(".{name}.localhost"));
+        this.domains = (spellings, format!(".{domain}"));
         for (key, service) in members_mut(compose, "/services") {
             let list = |key: &str| service[key].as_array().into_iter().flatten();
             let targets = list("ports").map(|port| &port["target"]);
@@ -189,6 +198,14 @@ impl Addresses {
         ambiguous
     }
 
+    /// The copy's name for the host of a route, or for a service's name below `localhost`.
+    fn moved_host(&self, host: &str) -> Option<String> {
+        let (old, new) = &self.domains;
+        let service = old.iter().find_map(|domain| host.strip_suffix(domain));
+        let named = service.map(|service| format!("{service}{new}"));
+        self.hosts.get(host).cloned().or(named)
+    }
+
     /// Where the copy has what the original has at `host:port`, if that differs.
     fn moved<'a>(&'a self, host: &'a str, port: u16, from: &Viewpoint) -> Option<(&'a str, u16)> {
         let moved = self.ports.get(&port)?;
@@ -209,20 +226,25 @@ impl Addresses {
     fn redirect_text(&self, variable: &str, text: &str, from: &Viewpoint) -> (String, bool) {
         let is_in_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
         let (mut result, mut rest, mut is_ambiguous) = (String::new(), text, false);
-        while let Some(start) = rest.find(is_in_word) {
+        while let Some(start) = rest.find(|c| is_in_word(c) || c == '[') {
             result.push_str(&rest[..start]);
-            let word = rest[start..].split(|c| !is_in_word(c)).next();
+            rest = &rest[start..];
+            let bracketed = ["[::1]", "["]
+                .into_iter()
+                .find(|text| rest.starts_with(text));
+            let word = bracketed.or(rest.split(|c| !is_in_word(c)).next());
             let word = word.unwrap_or_default();
-            rest = &rest[start + word.len()..];
+            rest = &rest[word.len()..];
             let digits = rest.strip_prefix(':').unwrap_or_default();
-            let digits = digits.split(|c| !is_in_word(c)).next().unwrap_or_default();
+            let digits = digits.split(|c: char| !c.is_ascii_alphanumeric()).next();
+            let digits = digits.unwrap_or_default();
             let port = digits.parse().ok();
             // Elsewhere, the name may be that of a mail domain or a bucket.
             let is_host = word.ends_with(".localhost") && !result.ends_with('@')
                 || result.ends_with("//") && word.contains('.')
                 || variable.ends_with("HOSTS") && word.contains('.');
-            let host = self.hosts.get(word).filter(|_| is_host);
-            let host = host.map_or(word, String::as_str);
+            let host = is_host.then(|| self.moved_host(word)).flatten();
+            let host = host.as_deref().unwrap_or(word);
             if let Some((host, port)) = port.and_then(|port| self.moved(host, port, from)) {
                 let _ = write!(result, "{host}:{port}");
                 rest = &rest[1 + digits.len()..];

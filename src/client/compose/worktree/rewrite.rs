@@ -7,9 +7,9 @@ use orc_notation::reference::Reference;
 use serde_json::{Value, json};
 
 use crate::copy::{release_addresses, remove_proxy_settings};
+use crate::document::{items_mut, members_mut, remove};
 use crate::model::protection::{BACKUP, STANDBY};
 use crate::output::render;
-use crate::record::definition::{items_mut, members_mut, remove};
 use crate::worktree::WorktreeCopy;
 use crate::worktree::addresses::Addresses;
 use crate::yaml::node::Node;
@@ -29,7 +29,7 @@ pub(crate) fn rewrite(
     own_resources(&mut compose, name, notes);
     own_images(&mut compose, original, name, separator);
     follow_containers(&mut compose, original, separator)?;
-    let addresses = Addresses::assign(&mut compose, name, &copy.settings.ports);
+    let addresses = Addresses::assign(&mut compose, original, name, &copy.settings.ports);
     for (key, service) in members_mut(&mut compose, "/services") {
         let mut note = |text: &str| notes.push(format!("service {key}: {text}"));
         let ambiguous = addresses.redirect(key, service);

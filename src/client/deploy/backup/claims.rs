@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use orc_apply::send;
 use orc_base::{Context, Error, Id, Kind, Result};
-use orc_compose::record::definition::remove;
+use orc_compose::document::remove;
 use orc_host::swarm::claims::{StorageRequest, claim_name};
 use orc_host::swarm::{NodeState, STACK};
 use orc_host::volume::snapshot::{Destination, Source};

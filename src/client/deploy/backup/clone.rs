@@ -5,9 +5,10 @@ use std::path::Path;
 
 use orc_base::{Error, Result};
 use orc_compose::copy::{release_addresses, remove_proxy_settings};
+use orc_compose::document::{items_mut, members_mut, remove};
 use orc_compose::model::protection::{BACKUP, STANDBY, STORAGE};
 use orc_compose::record::data::{DataMount, DataSource, overlaps};
-use orc_compose::record::definition::{PRIVATE_DIR, items_mut, members_mut, remove};
+use orc_compose::record::definition::PRIVATE_DIR;
 use orc_compose::state::labels;
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{ItemKind, Manifest, Scope};

@@ -4,8 +4,8 @@
 //! that give no access to anything outside the project.
 
 use orc_base::{Error, Result};
+use orc_compose::document::{members_mut, remove};
 use orc_compose::model::protection::BACKUP;
-use orc_compose::record::definition::{members_mut, remove};
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{ItemKind, Manifest, ProjectDefinition, Scope};
 use orc_terminal::out;

@@ -100,6 +100,25 @@ fn cloned_paths(own: &Project) -> BTreeSet<String> {
         .collect()
 }
 
+/// Git tracks no directory without a file.
+fn is_placeholder(name: &str) -> bool {
+    matches!(
+        name.rsplit('/').next(),
+        Some(".gitkeep" | ".gitignore" | ".keep")
+    )
+}
+
+/// Whether `path` is a directory that has only what Git needs to check it out. False in case of doubt.
+pub(super) fn has_only_placeholders(path: &Path) -> bool {
+    let is_empty = |entry: std::io::Result<std::fs::DirEntry>| {
+        entry.is_ok_and(|entry| match entry.file_type() {
+            Ok(kind) if kind.is_dir() => has_only_placeholders(&entry.path()),
+            _ => entry.file_name().to_str().is_some_and(is_placeholder),
+        })
+    };
+    std::fs::read_dir(path).is_ok_and(|mut entries| entries.all(is_empty))
+}
+
 /// Whether `git ls-files` finds more than placeholders at `path`. `None` outside a repository.
 fn git_lists(path: &Path, flags: &[&str]) -> Option<bool> {
     // It may be a repository of its own, or a directory that only a container's user can enter.
@@ -113,7 +132,6 @@ fn git_lists(path: &Path, flags: &[&str]) -> Option<bool> {
         ]);
         git.args(flags).arg(path).output().ok()
     })?;
-    let is_placeholder = |name: &str| name.ends_with(".gitkeep") || name.ends_with(".gitignore");
     output.status.success().then(|| {
         !String::from_utf8_lossy(&output.stdout)
             .lines()

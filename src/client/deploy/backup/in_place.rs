@@ -6,9 +6,10 @@
 use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
+use orc_compose::document::members_mut;
 use orc_compose::model::Project;
 use orc_compose::model::environment::Environment;
-use orc_compose::record::definition::{PRIVATE_DIR, members_mut};
+use orc_compose::record::definition::PRIVATE_DIR;
 use orc_compose::record::{Location, Record};
 use orc_docker_api::sources::{CHECKOUT_DIR, is_in_checkout};
 use orc_host::backup::{ProjectDefinition, Repository, Scope};

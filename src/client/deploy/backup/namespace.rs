@@ -5,7 +5,7 @@
 
 use orc_apply::connect;
 use orc_base::{Context, Error, Result};
-use orc_compose::record::definition::{items_mut, remove};
+use orc_compose::document::{items_mut, remove};
 use orc_kube::kinds::{self, NAMESPACE, PERSISTENT_VOLUME_CLAIM, POD};
 use orc_kube::{DeleteOptions, ListOptions, Objects, Propagation, Reason, Scope, Target};
 use orc_reconcile::volume::mounted::is_restore_pod;

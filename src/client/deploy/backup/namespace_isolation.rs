@@ -1,6 +1,6 @@
 //! Cuts the ways from a namespace's clone to its original. Does no I/O.
 
-use orc_compose::record::definition::{items_mut, members_mut, remove};
+use orc_compose::document::{items_mut, members_mut, remove};
 use serde_json::Value;
 
 use crate::backup::objects::{pod_spec, text};

@@ -2,7 +2,7 @@
 
 use orc_apply::send;
 use orc_base::{Error, Result};
-use orc_compose::record::definition::{items_mut, remove};
+use orc_compose::document::{items_mut, remove};
 use orc_kube::kinds::{
     CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, PERSISTENT_VOLUME_CLAIM, POD, RESOURCE_QUOTA,
     STATEFUL_SET,

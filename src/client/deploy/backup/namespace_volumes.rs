@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Node, PodSpec};
 use orc_base::{Error, Id, Result};
-use orc_compose::record::definition::remove;
+use orc_compose::document::remove;
 use orc_host::backup::ItemKind;
 use orc_host::stream::Bytes;
 use orc_host::swarm::NodeState;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Kind, Result};
 use orc_compose::load::files::join;
 use orc_compose::load::{self, LoadOptions};
-use orc_compose::model::Project;
+use orc_compose::model::{Project, Severity, Subject};
 use orc_compose::worktree::WorktreeCopy;
 use orc_host::backup::{Origin, Scope};
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
@@ -71,6 +71,27 @@ pub async fn copy_from_main(context: &ProjectContext<'_>, options: LoadOptions) 
         ..Restore::into_environment(own, Some(context.location), context.options)
     };
     restore.run(connection, &snapshot).await
+}
+
+/// Takes back what the loader has found about mounted files that exist after [`copy_from_main`].
+pub fn forget_missing_files(project: &mut Project) {
+    let is_complete = |name: &str| {
+        let mounts = project
+            .services
+            .get(name)
+            .into_iter()
+            .flat_map(|service| &service.volumes);
+        let mut sources = mounts
+            .filter(|mount| mount.kind == "bind")
+            .flat_map(|mount| &mount.source);
+        sources.all(|source| Path::new(source).exists() || Path::new(source).extension().is_none())
+    };
+    project.findings.retain(|finding| match &finding.subject {
+        Subject::Service(name) => {
+            finding.severity != Severity::MissingAtStart || !is_complete(name)
+        }
+        _ => true,
+    });
 }
 
 /// The writable directories of the original that are not data in `own`. Those of data below them are still copied.

@@ -1,29 +1,44 @@
-//! Gives a new worktree the files that Compose reads unasked and Git does not check out. Without them, the copy would be
-//! another project than the one that the user runs.
+//! Gives a new worktree the files that its project reads and Git does not check out, such as `.env`. Without them, the copy
+//! would not start, or be another project than the one that the user runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use orc_base::{Context, Result};
-use orc_compose::load::files::{LocalFiles, OVERRIDE_FILES};
+use orc_compose::load::consulted::Consulted;
+use orc_compose::load::files::{LocalFiles, MAX_FILE_BYTES, relative};
 use orc_compose::load::{self, LoadOptions};
+use orc_compose::record::paths::is_database;
 use orc_compose::worktree::Stored;
 use orc_compose::worktree::checkout::Checkout;
 use orc_terminal::{escape, out};
 
 use crate::worktree::repository::{in_main, main_root};
 
+/// A copied file can name further ones: `.env` an override file, and that an `env_file`.
+const MAX_ROUNDS: usize = 5;
+
 /// Dropping it removes the files again.
 #[derive(Default)]
-pub struct Copied(Vec<PathBuf>);
+pub struct Copied {
+    /// The files, each after the directories that were created for it.
+    paths: Vec<PathBuf>,
+    root: PathBuf,
+}
 
 impl Copied {
     /// Copies nothing once the worktree has a copy, so a file that the user removes stays away.
     pub fn from_main(options: &LoadOptions) -> Result<Self> {
         let mut copied = Self::default();
-        let directory = load::outline(options).map(|(project, _)| project.working_dir);
-        let directory = directory.unwrap_or_else(|_| options.working_dir.clone());
-        let Some(checkout) = Checkout::containing(&LocalFiles, &directory) else {
+        let given = options.project_directory.iter().chain(&options.files);
+        let place = given.map(|path| options.working_dir.join(path)).next();
+        let place = place.unwrap_or_else(|| options.working_dir.clone());
+        // A pipe can be read only once.
+        let is_regular = |file: &PathBuf| options.working_dir.join(file).is_file();
+        let Some(checkout) = Checkout::containing(&LocalFiles, &place)
+            .filter(|_| options.files.iter().all(is_regular))
+        else {
             return Ok(copied);
         };
         let (Some(own), Some(main)) = (&checkout.linked, main_root(&checkout)) else {
@@ -32,42 +47,71 @@ impl Copied {
         if !Stored::read(&LocalFiles, own)?.copies.is_empty() {
             return Ok(copied);
         }
-        let source = in_main(&checkout, &main, &directory);
-        let has_override = OVERRIDE_FILES
-            .iter()
-            .any(|name| directory.join(name).exists());
-        let overrides = OVERRIDE_FILES.into_iter().filter(|_| !has_override);
-        for name in overrides.chain([".env"]) {
-            let (from, to) = (source.join(name), directory.join(name));
-            let mut git = Command::new("git");
-            git.current_dir(&directory).stderr(Stdio::null());
-            git.args(["-c", "core.fsmonitor=", "check-ignore", "--quiet", name]);
-            if from.is_file()
-                && to.symlink_metadata().is_err()
-                && git.status().is_ok_and(|status| status.success())
-            {
-                std::fs::copy(&from, &to).context(|| format!("copy {}", from.display()))?;
-                copied.0.push(to);
+        copied.root.clone_from(&checkout.root);
+        for _ in 0..MAX_ROUNDS {
+            let (count, consulted) = (copied.paths.len(), Arc::new(Consulted::default()));
+            // The real load reports the errors.
+            let _ = load::load(&LoadOptions {
+                consulted: Some(consulted.clone()),
+                allow_encrypted: true,
+                active_profiles: vec!["*".into()],
+                ..options.clone()
+            });
+            for path in consulted.unread() {
+                let source = in_main(&checkout, &main, &path);
+                if is_setting(&source)
+                    && path.symlink_metadata().is_err()
+                    && copied.is_ignored(&path)
+                {
+                    copied.add(&source, &path)?;
+                }
+            }
+            if copied.paths.len() == count {
+                break;
             }
         }
         Ok(copied)
     }
 
+    fn is_ignored(&self, path: &Path) -> bool {
+        let mut git = Command::new("git");
+        git.current_dir(&self.root).stderr(Stdio::null());
+        git.args(["-c", "core.fsmonitor=", "check-ignore", "--quiet"]);
+        git.arg(path).status().is_ok_and(|status| status.success())
+    }
+
+    fn add(&mut self, source: &Path, path: &Path) -> Result<()> {
+        let missing = path.ancestors().take_while(|parent| !parent.exists());
+        let missing = Vec::from_iter(missing.map(Path::to_owned));
+        self.paths.extend(missing.into_iter().rev());
+        std::fs::create_dir_all(path.with_file_name(""))
+            .and_then(|()| std::fs::copy(source, path))
+            .context(|| format!("copy {}", source.display()))?;
+        Ok(())
+    }
+
     pub fn keep(mut self) {
-        for path in std::mem::take(&mut self.0) {
+        let files = std::mem::take(&mut self.paths).into_iter();
+        for path in files.filter(|path| path.is_file()) {
             out::note(&escape::line(&format!(
                 "Copied {} from the main checkout, because Git ignores it",
-                path.file_name().unwrap_or_default().display()
+                relative(&self.root, &path)
             )));
         }
     }
 }
 
+/// Only a snapshot gives a consistent copy of data.
+fn is_setting(path: &Path) -> bool {
+    let is_small = |file: std::fs::Metadata| file.is_file() && file.len() <= MAX_FILE_BYTES;
+    !is_database(path) && path.metadata().is_ok_and(is_small)
+}
+
 impl Drop for Copied {
     fn drop(&mut self) {
-        for path in &self.0 {
+        for path in self.paths.iter().rev() {
             // The error that has ended the command is the one to report.
-            let _ = std::fs::remove_file(path);
+            let _ = std::fs::remove_file(path).or_else(|_| std::fs::remove_dir(path));
         }
     }
 }

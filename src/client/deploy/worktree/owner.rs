@@ -67,12 +67,17 @@ async fn confirm(
 
 /// For a command that deploys the project's files.
 pub async fn confirm_takeover(context: &ProjectContext<'_>) -> Result<()> {
-    if let Some(own) = among_several(context.project)
+    confirm_change(context, "takes over its containers").await
+}
+
+/// `effect` continues "this command". Without files, the user has selected the project by its name.
+pub async fn confirm_change(context: &ProjectContext<'_>, effect: &str) -> Result<()> {
+    if !context.project.files.is_empty()
+        && let Some(own) = among_several(context.project)
         && let Some(root) = owner(context, &own).await?
         && !context.containers(&[]).await?.is_empty()
     {
-        let name = &context.project.name;
-        return confirm(context, name, &root, "takes over its containers").await;
+        return confirm(context, &context.project.name, &root, effect).await;
     }
     Ok(())
 }
@@ -80,7 +85,6 @@ pub async fn confirm_takeover(context: &ProjectContext<'_>) -> Result<()> {
 /// For `down -v`. A volume with a `name` is also shared by projects with different names.
 pub async fn confirm_removal(context: &ProjectContext<'_>) -> Result<()> {
     let project = context.project;
-    // Without files, the user has selected the project by its name.
     let Some(own) = among_several(project).filter(|_| !project.files.is_empty()) else {
         return Ok(());
     };

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use orc_compose::load::files::{Files as _, LocalFiles};
+use orc_compose::load::files::{Files as _, LocalFiles, resolve_symlinks};
 use orc_compose::worktree::checkout::{Checkout, read_pointer};
 
 /// The own Git directories of all linked worktrees.
@@ -30,7 +30,7 @@ pub(super) fn main_root(checkout: &Checkout) -> Option<PathBuf> {
 
 /// What `path` of this worktree is in the main checkout. A path outside the worktree is the same in both.
 pub(super) fn in_main(checkout: &Checkout, main: &Path, path: &Path) -> PathBuf {
-    let real = LocalFiles.canonical(path);
+    let real = resolve_symlinks(&LocalFiles, path);
     real.strip_prefix(&checkout.root)
         .map_or(path.to_owned(), |rest| {
             main.components().chain(rest.components()).collect()

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use orc_base::id::hex;
-use orc_compose::record::definition::{PRIVATE_DIR, members_mut, remove};
+use orc_compose::document::{members_mut, remove};
+use orc_compose::record::definition::PRIVATE_DIR;
 use orc_host::backup::{ProjectDefinition, ProjectFile};
 use orc_host::container::Mount;
 use serde_json::{Value, json};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use orc_compose::document::{members_mut, remove};
 use orc_compose::model::protection::BACKUP;
-use orc_compose::record::definition::{members_mut, remove};
 use orc_host::backup::{ProjectDefinition, ProjectPath};
 use serde_json::Value;
 

@@ -101,8 +101,10 @@ impl Storage {
             } => {
                 let local = self.local_volumes.get(name);
                 let is_declared = project.volumes.values().any(|volume| volume.name == *name);
+                // The copy that a clone gets has a longer name.
+                let is_anonymous = has_generated_name(name) || local.is_some_and(|it| it.anonymous);
                 if name.is_empty()
-                    || has_generated_name(name) && !is_declared
+                    || is_anonymous && !is_declared
                     || SlotVolumes::from_mount(mount).is_some()
                 {
                     return None;

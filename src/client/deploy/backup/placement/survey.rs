@@ -15,6 +15,7 @@ use orc_host::volume::snapshot::{Destination, Source};
 use orc_terminal::{escape, out};
 
 use crate::backup::directory::ProjectDirectory;
+use crate::backup::environment::has_only_placeholders;
 use crate::backup::placement::{Plan, Planner, Request};
 use crate::context::ProjectContext;
 
@@ -189,6 +190,12 @@ impl<'a> Planner<'a> {
                         path.display(),
                         user.name
                     )));
+                }
+                if self.is_local
+                    && path.starts_with(self.request.directory)
+                    && has_only_placeholders(path)
+                {
+                    return Ok(false);
                 }
                 path.clone()
             }
