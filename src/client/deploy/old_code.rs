@@ -209,6 +209,11 @@ async fn describe(
     });
     files.retain(|file| Some(&file.path) != dockerfile.as_ref());
     files.sort_by_key(|file| (!file.fate.is_consumed, &file.path));
+    let is_consumed = files.first().is_some_and(|file| file.fate.is_consumed);
+    let volume = kept_output(service).filter(|_| is_consumed);
+    let volume = volume.map(|target| {
+        format!(", and renew the volume at {target}, which keeps what the old image had there")
+    });
     let files = files.iter().map(|file| {
         let note = match (file.is_new, file.modified) {
             (true, _) => " (new)",
@@ -218,10 +223,23 @@ async fn describe(
         relative_path(project, &file.path) + note
     });
     Some(format!(
-        "service {}: {} changed since its image was built: rebuild it with `orc up --build`",
+        "service {}: {} changed since its image was built: rebuild it with `orc up --build`{}",
         service.name,
-        enumerate(settings.chain(files).collect())?
+        enumerate(settings.chain(files).collect())?,
+        volume.unwrap_or_default()
     ))
+}
+
+/// A volume inside a bind mount, such as `/app/node_modules`, is there to keep what the build has installed.
+fn kept_output(service: &Service) -> Option<&str> {
+    let targets = |kind: &'static str| {
+        let mounts = service
+            .volumes
+            .iter()
+            .filter(move |mount| mount.kind == kind);
+        mounts.map(|mount| mount.target.as_str())
+    };
+    targets("volume").find(|volume| targets("bind").any(|bind| Path::new(volume).starts_with(bind)))
 }
 
 /// Whether a bind mount hides the `copy` in the image that was made of `file`.

@@ -11,7 +11,9 @@ use orc_base::{Error, Result};
 use orc_compose::job::reply::Reply;
 use orc_compose::job::request::{Change, Command, Origin, Query};
 use orc_compose::load::consulted::{Consulted, Texts};
+use orc_compose::load::files::Files as _;
 use orc_compose::model::Project;
+use orc_compose::model::service::Build;
 use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Stop, Up};
 use orc_compose::record::Location;
 use orc_compose::record::paths::relative_path;
@@ -145,7 +147,8 @@ impl<'a> Watched<'a> {
                 old.name, project.name
             )));
         }
-        build_changed(&mut project, old);
+        let has_failed = self.versions.borrow().attempted.is_some();
+        build_changed(&mut project, old, has_failed);
         let (project, up) = (Rc::new(project), without_force(&self.up));
         let mut context = self.context.with_project(&project);
         (context.yes, context.is_target_chosen) = (false, false);
@@ -156,7 +159,14 @@ impl<'a> Watched<'a> {
         self.versions
             .send_modify(|versions| versions.attempted = Some(project.clone()));
         let change = Change::Apply(up.clone(), Command::Up);
-        context.submit(change).await?;
+        if let Err(error) = context.submit(change).await {
+            // From now on, the repair of a Dockerfile applies the edit too.
+            let builds = project.services.values().flat_map(|service| &service.build);
+            for path in builds.filter_map(Build::dockerfile_path) {
+                let _ = self.loader.files().read(&path);
+            }
+            return Err(error);
+        }
         self.versions.send_replace(Versions {
             applied: project.clone(),
             attempted: None,
@@ -193,13 +203,14 @@ async fn refuse_hazards(context: &ProjectContext<'_>, up: &Up) -> Result<()> {
 }
 
 /// Builds the services whose `build` or `develop` section has changed. The other watched ones keep their image, since
-/// their rules have seen every change.
-fn build_changed(project: &mut Project, old: &Project) {
+/// their rules have seen every change. An edit that `has_failed` may have replaced any image.
+fn build_changed(project: &mut Project, old: &Project, has_failed: bool) {
     for service in project.services.values_mut() {
         let is_watched = service.develop.is_some();
-        let is_changed = old.services.get(&service.name).map_or(is_watched, |old| {
-            old.build != service.build || is_watched && old.develop != service.develop
-        });
+        let is_changed = has_failed
+            || old.services.get(&service.name).map_or(is_watched, |old| {
+                old.build != service.build || is_watched && old.develop != service.develop
+            });
         if service.build.is_some() && (is_changed || is_watched) {
             service.pull_policy = Some(if is_changed { "build" } else { "never" }.into());
         }
