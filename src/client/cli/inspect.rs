@@ -119,6 +119,11 @@ impl InspectArgs {
         let mut objects = Vec::new();
         let may_be_container = matches!(kind, None | Some(Kind::Container));
         for name in &self.names {
+            let name = &if may_be_container {
+                targets::own_name(session, name)?
+            } else {
+                name.clone()
+            };
             if may_be_container
                 && let Some((_, replicas)) = targets::find_if_service(session, name).await
             {

@@ -212,21 +212,22 @@ impl ProjectFlags {
             defer_checks: true,
             stack_syntax: self.stack_syntax,
             worktree: (!self.stack_syntax).then(|| Lookup {
-                daemon: self.remote_daemon().unwrap_or_default(),
+                daemon: self.daemon_key(),
                 creates: self.creates_copy,
             }),
             ..LoadOptions::default()
         })
     }
 
-    /// The daemon's address, unless it is on this machine.
-    fn remote_daemon(&self) -> Option<String> {
+    /// For [`Lookup::daemon`]: the daemon's address, or nothing if it is on this machine.
+    pub(crate) fn daemon_key(&self) -> String {
         if let Some(file) = self.daemon.kubeconfig() {
-            return Some(file.display().to_string());
+            return file.display().to_string();
         }
         let endpoint = self.daemon.context_endpoint(&self.daemon.context_name());
-        let host = endpoint.ok()?.host;
-        (!host.starts_with("unix://") && !host.starts_with("npipe://")).then_some(host)
+        let host = endpoint.ok().map(|endpoint| endpoint.host);
+        host.filter(|host| !host.starts_with("unix://") && !host.starts_with("npipe://"))
+            .unwrap_or_default()
     }
 
     /// Applies the defaults from `.env`, rejects conflicting flags, and sets up the output mode and the

@@ -55,6 +55,8 @@ pub struct Settings {
     pub originals: BTreeSet<String>,
     /// The port that is published in place of each fixed one.
     pub ports: BTreeMap<u16, u16>,
+    /// The copy's container for each name in the original. A script may use one without the files, or while they are broken.
+    pub containers: BTreeMap<String, String>,
     /// The data outside the worktree that the user lets the copy write to.
     pub shared: BTreeSet<String>,
 }
@@ -70,7 +72,7 @@ pub struct WorktreeCopy {
     pub original: String,
     /// The part of [`Settings::ports`] that the project uses, and candidates for the ports that it lacks.
     pub ports: BTreeMap<u16, u16>,
-    /// The services, by their `container_name` in the original.
+    /// For [`Settings::containers`], without the project's name in front of the copy's.
     pub containers: BTreeMap<String, String>,
     /// The ways in which the copy differs that its addresses do not show.
     pub notes: Vec<String>,
@@ -155,6 +157,7 @@ impl WorktreeCopy {
                 suffix: checkout.label(files),
                 originals: BTreeSet::new(),
                 ports: BTreeMap::new(),
+                containers: BTreeMap::new(),
                 shared: BTreeSet::new(),
             },
             None => return Ok((name_in(directory)?, None)),

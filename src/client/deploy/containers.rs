@@ -46,12 +46,22 @@ pub async fn find(
     load: impl FnOnce() -> Result<Project>,
 ) -> Result<Target> {
     let container = host.inspect_container(name).await;
-    if let Ok(container) = &container
-        && (container.name == name || container.id == name)
-    {
-        return Ok(Target::Container(Box::new(container.clone())));
+    let exact = container.as_ref().ok();
+    let exact = exact.filter(|found| found.name == name || found.id == name);
+    let as_target = |found: &Container| Ok(Target::Container(Box::new(found.clone())));
+    // Another project's `container_name: db` must not hide this project's service `db`.
+    let owner = exact.and_then(|found| found.labels.get(labels::PROJECT));
+    let owner =
+        owner.filter(|owner| exact.is_some_and(|it| it.name == name) && !name.starts_with(*owner));
+    if let Some(found) = exact.filter(|_| owner.is_none()) {
+        return as_target(found);
     }
     let project = load();
+    let is_hidden =
+        |project: &Project| owner != Some(&project.name) && project.service(name).is_some();
+    if let Some(found) = exact.filter(|_| !project.as_ref().is_ok_and(is_hidden)) {
+        return as_target(found);
+    }
     if let Ok(project) = &project {
         let containers = service_containers(host, &project.name, name).await?;
         if !containers.is_empty() {
@@ -65,7 +75,10 @@ pub async fn find(
             .as_ref()
             .is_err_and(|error| error.kind() == Kind::Unavailable)
     {
-        return Err(no_container(project, name));
+        return Err(Error::not_found(format!(
+            "service `{name}` of project {} has no container: start it with `orc up`",
+            project.name
+        )));
     }
     let not_found = match container {
         Ok(container) => return Ok(Target::Container(Box::new(container))),
@@ -83,22 +96,6 @@ pub async fn find(
             "container `{name}` not found, and the current Compose project cannot be loaded: {error}"
         )),
     })
-}
-
-/// Like [`find`], for a name that is known to be a service's.
-pub async fn find_service(host: &dyn Host, project: &Project, service: &str) -> Result<Target> {
-    let containers = service_containers(host, &project.name, service).await?;
-    if containers.is_empty() {
-        return Err(no_container(project, service));
-    }
-    Ok(Target::Service(containers))
-}
-
-fn no_container(project: &Project, service: &str) -> Error {
-    Error::not_found(format!(
-        "service `{service}` of project {} has no container: start it with `orc up`",
-        project.name
-    ))
 }
 
 /// Adds a spelling suggestion to a not-found error.

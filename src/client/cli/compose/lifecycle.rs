@@ -134,7 +134,7 @@ pub(crate) struct Rm {
     /// Also remove their anonymous volumes
     #[arg(short, long)]
     volumes: bool,
-    /// Do not ask before changing the data of a protected environment
+    /// Do not ask before changing a protected environment, or the project of another Git worktree
     #[arg(short, long)]
     yes: bool,
     /// Limit to these services
@@ -148,6 +148,7 @@ impl Rm {
         let project = flags.load_existing(&self.services)?;
         let mut context = flags.open_for_change(session, &project).await?;
         context.yes = self.yes;
+        orc_deploy::worktree::owner::confirm_change(&context, "removes its containers").await?;
         let options = plan::Remove {
             services: self.services,
             stop: self.stop,

@@ -110,6 +110,7 @@ async fn find(
     flags: &ProjectFlags,
     name: &str,
 ) -> Result<DebugTarget> {
+    let name = &targets::own_name(session, name)?;
     let local = match targets::find(session, host, name, || flags.load_or_name(&[])).await {
         Ok(Target::Container(container)) => return Ok(DebugTarget::Container(container.id)),
         Ok(Target::Service(mut replicas)) => {

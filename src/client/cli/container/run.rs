@@ -7,12 +7,13 @@ use orc_commands::exit::{DAEMON_ERROR, OK, OrExit, Outcome};
 use orc_commands::settings;
 use orc_commands::stdio::{self, StdioOptions};
 use orc_commands::{attach, container, ufw};
-use orc_host::container::ContainerSpec;
+use orc_host::container::{ContainerSpec, NamespaceMode, NetworkMode};
 use orc_notation::flags::verbatim::RunFlags;
 use orc_terminal::out;
 
 use crate::container::flags::CreateFlags;
 use crate::container::spec;
+use crate::container::targets::own_name;
 use crate::session::Session;
 
 /// The valid values of `--attach`.
@@ -116,6 +117,23 @@ impl Run {
     }
 }
 
+/// See [`own_name`].
+fn with_own_names(session: &Session, mut spec: ContainerSpec) -> Result<ContainerSpec> {
+    let mut names = Vec::from_iter(spec.volumes_from.iter_mut().map(|from| &mut from.container));
+    if let NetworkMode::Container(name) = &mut spec.network_mode {
+        names.push(name);
+    }
+    for mode in [&mut spec.pid, &mut spec.ipc] {
+        if let NamespaceMode::Container(name) = mode {
+            names.push(name);
+        }
+    }
+    for name in names {
+        *name = own_name(session, name)?;
+    }
+    Ok(spec)
+}
+
 impl CreateFlags {
     /// `streams` are the values of `--attach`, or `None` with `--detach`.
     fn spec(&self, attached: bool, streams: Option<&[String]>) -> Result<ContainerSpec> {
@@ -147,6 +165,7 @@ impl CreateFlags {
     async fn create(&self, session: &Session, spec: &ContainerSpec) -> Result<String> {
         let cidfile = self.cidfile.as_deref().map(CidFile::reserve).transpose()?;
         let (host, name) = (session.host().await?, self.name.as_deref());
+        let spec = &with_own_names(session, spec.clone())?;
         let id = container::create(&*host, name, spec, self.pull.into(), self.quiet).await?;
         if let Some(file) = cidfile {
             file.write(&id)?;

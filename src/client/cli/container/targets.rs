@@ -7,15 +7,13 @@ use std::cell::LazyCell;
 use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_commands::cluster::task_container;
-use orc_compose::load::files::LocalFiles;
 use orc_compose::model::Project;
 use orc_compose::record::Location;
 use orc_compose::state::{labels, names};
-use orc_compose::worktree::SETTINGS_FILE;
-use orc_compose::worktree::checkout::Checkout;
 use orc_deploy::containers::{self, Target, named};
 use orc_deploy::protection::environment::check_selected;
 use orc_deploy::select;
+use orc_deploy::worktree::settings::container_name;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::swarm::STACK;
@@ -32,9 +30,7 @@ pub(super) async fn find(
     load: impl FnOnce() -> Result<Project>,
 ) -> Result<Target> {
     check_protection(session).await?;
-    if let Some((copy, service)) = in_worktree_copy(session, name) {
-        return containers::find_service(host, &copy, &service).await;
-    }
+    let name = &own_name(session, name)?;
     let inspect = async |name: &str| {
         Ok(Target::Container(Box::new(
             host.inspect_container(name).await?,
@@ -56,19 +52,13 @@ pub(super) async fn find(
     found
 }
 
-/// The copy that the current worktree runs, and its service with the `container_name` `name`. The team's scripts use that
-/// name, and the container that has it is the original's.
-fn in_worktree_copy(session: &Session, name: &str) -> Option<(Project, String)> {
-    let checkout = Checkout::containing(&LocalFiles, &std::env::current_dir().ok()?)?;
-    checkout
-        .linked?
-        .join(SETTINGS_FILE)
-        .exists()
-        .then_some(())?;
-    let flags = ProjectFlags::for_daemon(&session.endpoint);
-    let project = flags.load_offline().ok()?;
-    let service = project.worktree.as_ref()?.containers.get(name)?.clone();
-    Some((project, service))
+/// In a worktree that runs a copy, the name of a container of the original means the copy's. The team's scripts use it.
+pub(crate) fn own_name(session: &Session, name: &str) -> Result<String> {
+    let daemon = || ProjectFlags::for_daemon(&session.endpoint).daemon_key();
+    match std::env::current_dir() {
+        Ok(directory) => container_name(&directory, daemon, name),
+        Err(_) => Ok(name.to_owned()),
+    }
 }
 
 /// The name or ID of the container that [`find_first`] finds.
@@ -104,6 +94,7 @@ async fn find_all(
     name: &str,
     load: impl Fn() -> Result<Project>,
 ) -> Result<Vec<Found>> {
+    let name = &own_name(session, name)?;
     match find(session, host, name, &load).await {
         Ok(Target::Container(container)) => {
             // The daemon does not know the `container_name` of a task.
@@ -130,9 +121,12 @@ async fn find_all(
         {
             let options = ProjectFlags::default().run_options();
             let context = select::open_at(session, options, &project, Location::Cluster).await?;
-            let mut replicas =
-                containers::list(&context, &[name.to_owned()], ContainerFilter::everything())
-                    .await?;
+            let mut replicas = containers::list(
+                &context,
+                std::slice::from_ref(name),
+                ContainerFilter::everything(),
+            )
+            .await?;
             replicas.retain(|replica| !names::is_one_off(replica));
             replicas.sort_by_key(containers::replica_number);
             if replicas.is_empty() {
@@ -156,10 +150,7 @@ pub(crate) async fn find_if_service(session: &Session, name: &str) -> Option<(St
     let project = ProjectFlags::for_daemon(&session.endpoint)
         .load_offline()
         .ok()?;
-    let copy = project.worktree.as_ref();
-    if !copy.is_some_and(|copy| copy.containers.contains_key(name)) {
-        containers::check_service(&project, name).ok()?;
-    }
+    containers::check_service(&project, name).ok()?;
     let host = session.host().await.ok()?;
     let all = find_all(session, &*host, name, || Ok(project.clone()))
         .await
@@ -201,6 +192,7 @@ pub(super) async fn find_task(
     project: Option<&str>,
     name: &str,
 ) -> Result<Option<String>> {
+    let name = &own_name(session, name)?;
     let replicas_only = session.endpoint.client.as_docker;
     let found = task_container(&*session.membership().await?, project, name, replicas_only).await?;
     if let (Some(id), Some(_)) = (&found, &session.endpoint.client.environment_project) {

@@ -148,6 +148,7 @@ services:
       DB_PORT: 5432
       URLS: https://example.com/a,api.localhost,http://www.example.com
       NAMES: "http://api.shop.localhost/ [http://[::1]:8080] localhost:8080."
+      DSN: Host=laptop;Port=5432
       SAME: me@example.com example.com db:5432 localhost:80800 localhost:9000 é
 "#,
     );
@@ -189,13 +190,18 @@ services:
             "DB_PORT": "25432",
             "URLS": "https://example.com.shop-search.localhost/a,api.shop-search.localhost,http://www.example.com",
             "NAMES": "http://api.shop-search.localhost/ [http://[::1]:28080] localhost:28080.",
+            "DSN": "Host=laptop;Port=25432",
             "SAME": "me@example.com example.com db:5432 localhost:80800 localhost:9000 é",
         })
     );
 }
 
 /// Services and top-level sections as people write them. `N` becomes a number that differs between the parts of one file.
-const PARTS: [(&str, &str); 17] = [
+const PARTS: [(&str, &str); 18] = [
+    (
+        "sN: {image: a, ports: ['82N0:80'], configs: [cN], post_start: [{command: 'get host.docker.internal:82N0'}]}",
+        "configs: {cN: {content: 'host=172.17.0.1 port=82N0'}}",
+    ),
     (
         "sN: {image: a, ports: ['81N0:80']}\n  wN: {image: a, environment: {A: 'http://sN.shop.localhost/', B: 'http://[::1]:81N0.', C: 'host.docker.internal:81N0'}}",
         "",
@@ -323,6 +329,16 @@ fn claims(project: &Project) -> BTreeSet<String> {
     }
     for volume in project.volumes.values() {
         claim("volume", &volume.name);
+    }
+    for text in project.configs.values().flat_map(|config| &config.content) {
+        claim("address", text);
+    }
+    for hook in project
+        .services
+        .values()
+        .flat_map(|service| &service.post_start)
+    {
+        claim("address", &format!("{hook:?}"));
     }
     for name in project.secrets.values().flat_map(|secret| &secret.name) {
         claim("secret", name);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use orc_base::name::dns_label;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::document::{items_mut, members_mut, remove};
 use crate::worktree::port_candidates;
@@ -162,30 +162,27 @@ impl Addresses {
                 *text = new;
             }
         };
-        for pointer in ["/environment", "/build/args"] {
-            let Some(Value::Object(variables)) = service.pointer_mut(pointer) else {
-                continue;
-            };
-            for (name, value) in variables.iter_mut() {
-                edit(name, value);
-            }
-            // As in `DB_HOST` and `DB_PORT`.
-            for (host_name, host) in variables.clone() {
-                let port_name = host_name
-                    .strip_suffix("HOST")
-                    .map(|stem| format!("{stem}PORT"));
-                let port = port_name.as_ref().and_then(|name| variables.get(name));
-                let (Some(host), Some(port)) = (host.as_str(), port.and_then(port_number)) else {
-                    continue;
-                };
-                if let Some((host, port)) = self.moved(host, port, &viewpoint) {
-                    variables.insert(host_name, host.into());
-                    variables.insert(port_name.unwrap_or_default(), port.to_string().into());
+        let mut places = vec![String::new()];
+        for key in ["pre_start", "post_start", "pre_stop"] {
+            let count = service[key].as_array().map_or(0, Vec::len);
+            places.extend((0..count).map(|index| format!("/{key}/{index}")));
+        }
+        for place in places {
+            for key in ["environment", "build/args"] {
+                if let Some(Value::Object(variables)) =
+                    service.pointer_mut(&format!("{place}/{key}"))
+                {
+                    variables
+                        .iter_mut()
+                        .for_each(|(name, value)| edit(name, value));
+                    self.redirect_pairs(variables, &viewpoint);
                 }
             }
-        }
-        for pointer in ["/command", "/entrypoint"] {
-            items_mut(service, pointer).for_each(|word| edit("", word));
+            for key in ["command", "entrypoint", "healthcheck/test"] {
+                for word in one_or_more(service.pointer_mut(&format!("{place}/{key}"))) {
+                    edit("", word);
+                }
+            }
         }
         for route in one_or_more(service.get_mut("x-orc-route")) {
             for pointer in ["/redirect", "/forward_auth/sign_in", "/cors/origins"] {
@@ -196,6 +193,34 @@ impl Addresses {
         }
         ambiguous.retain(|name| name != "HOSTS");
         ambiguous
+    }
+
+    /// As in `DB_HOST` and `DB_PORT`.
+    fn redirect_pairs(&self, variables: &mut Map<String, Value>, from: &Viewpoint) {
+        for (host_name, host) in variables.clone() {
+            let endings = ["HOST", "HOSTNAME", "SERVER", "ADDR", "ADDRESS"];
+            let stem = endings.iter().find_map(|end| host_name.strip_suffix(end));
+            if let Some(port_name) = stem.map(|stem| format!("{stem}PORT"))
+                && let Some(port) = variables.get(&port_name).and_then(port_number)
+                && let Some((host, port)) =
+                    host.as_str().and_then(|host| self.moved(host, port, from))
+            {
+                variables.insert(host_name, host.into());
+                variables.insert(port_name, port.to_string().into());
+            }
+        }
+    }
+
+    /// Any service may mount a config, so `localhost` in it stays.
+    pub(super) fn redirect_config(&self, config: &mut Value) {
+        let viewpoint = Viewpoint {
+            listening: Some(&self.ports.keys().copied().collect()),
+            gateways: GATEWAYS.map(str::to_owned).into(),
+            was_on_host: false,
+        };
+        if let Some(Value::String(text)) = config.get_mut("content") {
+            *text = self.redirect_text("", text, &viewpoint).0;
+        }
     }
 
     /// The copy's name for the host of a route, or for a service's name below `localhost`.
@@ -226,6 +251,8 @@ impl Addresses {
     fn redirect_text(&self, variable: &str, text: &str, from: &Viewpoint) -> (String, bool) {
         let is_in_word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
         let (mut result, mut rest, mut is_ambiguous) = (String::new(), text, false);
+        // As in `host=NAME port=5432`.
+        let mut gateway = None;
         while let Some(start) = rest.find(|c| is_in_word(c) || c == '[') {
             result.push_str(&rest[..start]);
             rest = &rest[start..];
@@ -235,7 +262,10 @@ impl Addresses {
             let word = bracketed.or(rest.split(|c| !is_in_word(c)).next());
             let word = word.unwrap_or_default();
             rest = &rest[word.len()..];
-            let digits = rest.strip_prefix(':').unwrap_or_default();
+            gateway = from.gateways.iter().find(|name| *name == word).or(gateway);
+            let setting = gateway.filter(|_| word.eq_ignore_ascii_case("port"));
+            let separator = if setting.is_some() { '=' } else { ':' };
+            let digits = rest.strip_prefix(separator).unwrap_or_default();
             let digits = digits.split(|c: char| !c.is_ascii_alphanumeric()).next();
             let digits = digits.unwrap_or_default();
             let port = digits.parse().ok();
@@ -245,8 +275,10 @@ impl Addresses {
                 || variable.ends_with("HOSTS") && word.contains('.');
             let host = is_host.then(|| self.moved_host(word)).flatten();
             let host = host.as_deref().unwrap_or(word);
-            if let Some((host, port)) = port.and_then(|port| self.moved(host, port, from)) {
-                let _ = write!(result, "{host}:{port}");
+            let meant = setting.map_or(host, String::as_str);
+            if let Some((moved, port)) = port.and_then(|port| self.moved(meant, port, from)) {
+                let word = setting.map_or(moved, |_| word);
+                let _ = write!(result, "{word}{separator}{port}");
                 rest = &rest[1 + digits.len()..];
             } else {
                 is_ambiguous |= LOOPBACK.contains(&host)

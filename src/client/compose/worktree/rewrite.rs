@@ -44,13 +44,20 @@ pub(crate) fn rewrite(
             service["networks"] = json!({ "default": null });
             note("it uses the project's network, not the host's; `orc compose forward` reaches it");
         }
-        if let Some(container) = service["container_name"].as_str() {
-            copy.containers.insert(container.to_owned(), key.clone());
+        let first = format!("{separator}{key}{separator}1");
+        // Other services may know it by its generated name too.
+        if service["container_name"].is_null() {
+            service["container_name"] = format!("{original}{first}").into();
         }
+        let container = service["container_name"].as_str().map(str::to_owned);
+        copy.containers.extend(container.map(|name| (name, first)));
         release_addresses(service);
         if remove_proxy_settings(service) {
             note("its labels and variables for a reverse proxy are removed");
         }
+    }
+    for (_, config) in members_mut(&mut compose, "/configs") {
+        addresses.redirect_config(config);
     }
     copy.ports = addresses.ports();
     tree.update(compose);

@@ -191,7 +191,9 @@ impl<'a> Planner<'a> {
         }
         if !existing.is_empty() && !self.request.force {
             let way_out = match self.project.worktree {
-                Some(_) => "remove that first, with `orc down -v` for containers and volumes",
+                Some(_) => {
+                    "remove that first: volumes with `orc compose --profile '*' down -v`, and a directory of another user from a container"
+                }
                 None => "add --force to do that",
             };
             return Err(Error::conflict(format!(

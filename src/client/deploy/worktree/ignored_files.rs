@@ -9,7 +9,7 @@ use orc_base::{Context, Result};
 use orc_compose::load::consulted::Consulted;
 use orc_compose::load::files::{LocalFiles, MAX_FILE_BYTES, relative};
 use orc_compose::load::{self, LoadOptions};
-use orc_compose::record::paths::is_database;
+use orc_compose::record::paths::{binds, is_database};
 use orc_compose::worktree::Stored;
 use orc_compose::worktree::checkout::Checkout;
 use orc_terminal::{escape, out};
@@ -22,8 +22,9 @@ const MAX_ROUNDS: usize = 5;
 /// Dropping it removes the files again.
 #[derive(Default)]
 pub struct Copied {
-    /// The files, each after the directories that were created for it.
     paths: Vec<PathBuf>,
+    /// For each, the outermost path that did not exist.
+    created: Vec<PathBuf>,
     root: PathBuf,
 }
 
@@ -51,18 +52,29 @@ impl Copied {
         for _ in 0..MAX_ROUNDS {
             let (count, consulted) = (copied.paths.len(), Arc::new(Consulted::default()));
             // The real load reports the errors.
-            let _ = load::load(&LoadOptions {
+            let loaded = load::load(&LoadOptions {
                 consulted: Some(consulted.clone()),
                 allow_encrypted: true,
                 active_profiles: vec!["*".into()],
                 ..options.clone()
             });
+            let project = loaded.map(|loaded| loaded.project).unwrap_or_default();
             for path in consulted.unread() {
                 let source = in_main(&checkout, &main, &path);
-                if is_setting(&source)
-                    && path.symlink_metadata().is_err()
-                    && copied.is_ignored(&path)
-                {
+                let mounts = project
+                    .services
+                    .values()
+                    .flat_map(|service| binds(&project, service));
+                let is_read_only = mounts
+                    .filter(|(mounted, _)| *mounted == path)
+                    .map(|(_, mount)| mount.read_only)
+                    .min();
+                let is_needed = if source.is_dir() {
+                    is_read_only == Some(true) && copied.is_ignored(&path.join(""))
+                } else {
+                    is_setting(&source) && copied.is_ignored(&path)
+                };
+                if is_needed && path.symlink_metadata().is_err() {
                     copied.add(&source, &path)?;
                 }
             }
@@ -82,20 +94,19 @@ impl Copied {
 
     fn add(&mut self, source: &Path, path: &Path) -> Result<()> {
         let missing = path.ancestors().take_while(|parent| !parent.exists());
-        let missing = Vec::from_iter(missing.map(Path::to_owned));
-        self.paths.extend(missing.into_iter().rev());
+        self.created.extend(missing.last().map(Path::to_owned));
+        self.paths.push(path.to_owned());
         std::fs::create_dir_all(path.with_file_name(""))
-            .and_then(|()| std::fs::copy(source, path))
-            .context(|| format!("copy {}", source.display()))?;
-        Ok(())
+            .and_then(|()| copy(source, path))
+            .context(|| format!("copy {}", source.display()))
     }
 
     pub fn keep(mut self) {
-        let files = std::mem::take(&mut self.paths).into_iter();
-        for path in files.filter(|path| path.is_file()) {
+        self.created.clear();
+        for path in &self.paths {
             out::note(&escape::line(&format!(
                 "Copied {} from the main checkout, because Git ignores it",
-                relative(&self.root, &path)
+                relative(&self.root, path)
             )));
         }
     }
@@ -107,11 +118,26 @@ fn is_setting(path: &Path) -> bool {
     !is_database(path) && path.metadata().is_ok_and(is_small)
 }
 
+/// Below `source`, a link to a file becomes that file, and other links and special files are left out.
+fn copy(source: &Path, destination: &Path) -> std::io::Result<()> {
+    if source.is_file() {
+        return std::fs::copy(source, destination).map(drop);
+    }
+    std::fs::create_dir(destination)?;
+    for entry in std::fs::read_dir(source)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() || entry.path().is_file() {
+            copy(&entry.path(), &destination.join(entry.file_name()))?;
+        }
+    }
+    std::fs::set_permissions(destination, source.metadata()?.permissions())
+}
+
 impl Drop for Copied {
     fn drop(&mut self) {
-        for path in self.paths.iter().rev() {
+        for path in &self.created {
             // The error that has ended the command is the one to report.
-            let _ = std::fs::remove_file(path).or_else(|_| std::fs::remove_dir(path));
+            let _ = std::fs::remove_file(path).or_else(|_| std::fs::remove_dir_all(path));
         }
     }
 }

@@ -23,30 +23,33 @@ fn among_several(project: &Project) -> Option<Checkout> {
         .filter(|checkout| repository::linked(checkout).next().is_some())
 }
 
-/// The other worktree from which the project was last deployed. Another client leaves only labels.
-async fn owner(context: &ProjectContext<'_>, own: &Checkout) -> Result<Option<PathBuf>> {
+/// The directories from which the project was deployed, the latest first. Another client leaves only labels.
+async fn directories(context: &ProjectContext<'_>) -> Result<Vec<PathBuf>> {
     // The command itself reports a damaged record.
-    let record = context.record().await.unwrap_or_default();
-    let directory = match record.revisions.last() {
-        Some(latest) => Some(latest.working_dir.clone()),
-        None => {
-            let containers = context.containers(&[]).await?;
-            let mut labelled = containers.iter();
-            labelled.find_map(|one| one.labels.get(labels::WORKING_DIR).map(PathBuf::from))
-        }
-    };
-    let other = directory.filter(|directory| directory.is_dir());
-    let other = other.and_then(|directory| Checkout::containing(&LocalFiles, &directory));
-    let other = other.filter(|other| other.repository == own.repository && other.root != own.root);
-    Ok(other.map(|other| other.root))
+    let revisions = context.record().await.unwrap_or_default().revisions;
+    let mut all = Vec::from_iter(revisions.into_iter().rev().map(|one| one.working_dir));
+    if all.is_empty() {
+        let containers = context.containers(&[]).await?;
+        let labelled = containers
+            .iter()
+            .filter_map(|one| one.labels.get(labels::WORKING_DIR));
+        all.extend(labelled.map(PathBuf::from));
+    }
+    Ok(all)
 }
 
-/// A deployment to another machine is meant to replace what runs, and scripts for Docker cannot answer.
+/// The root of the other worktree that has `directory`.
+fn sibling(own: &Checkout, directory: &Path) -> Option<PathBuf> {
+    let other = Checkout::containing(&LocalFiles, directory).filter(|_| directory.is_dir())?;
+    (other.repository == own.repository && other.root != own.root).then_some(other.root)
+}
+
 async fn confirm(
     context: &ProjectContext<'_>,
     name: &str,
     root: &Path,
     effect: &str,
+    asks: bool,
 ) -> Result<()> {
     let text = format!(
         "project {name} runs from the worktree {}, and this command {effect} ({WAY_OUT})",
@@ -54,14 +57,11 @@ async fn confirm(
     );
     if context.yes {
         Ok(())
-    } else if context.options.dry_run
-        || context.project.as_docker
-        || context.connection.is_remote().await?
-    {
+    } else if asks && !context.options.dry_run {
+        ask(&text).await
+    } else {
         out::warning(&text);
         Ok(())
-    } else {
-        ask(&text).await
     }
 }
 
@@ -72,14 +72,23 @@ pub async fn confirm_takeover(context: &ProjectContext<'_>) -> Result<()> {
 
 /// `effect` continues "this command". Without files, the user has selected the project by its name.
 pub async fn confirm_change(context: &ProjectContext<'_>, effect: &str) -> Result<()> {
-    if !context.project.files.is_empty()
-        && let Some(own) = among_several(context.project)
-        && let Some(root) = owner(context, &own).await?
-        && !context.containers(&[]).await?.is_empty()
-    {
-        return confirm(context, &context.project.name, &root, effect).await;
+    let project = context.project;
+    let Some(own) = among_several(project).filter(|_| !project.files.is_empty()) else {
+        return Ok(());
+    };
+    let latest = directories(context).await?.into_iter().next();
+    let Some(root) = latest.and_then(|directory| sibling(&own, &directory)) else {
+        return Ok(());
+    };
+    if !context.containers(&[]).await?.is_empty() {
+        // A deployment to another machine is meant to replace what runs, and scripts for Docker cannot answer.
+        let asks = !project.as_docker && !context.connection.is_remote().await?;
+        confirm(context, &project.name, &root, effect, asks).await
+    } else if own.linked.is_some() && !context.volumes().await?.is_empty() {
+        confirm(context, &project.name, &root, "shares its volumes", false).await
+    } else {
+        Ok(())
     }
-    Ok(())
 }
 
 /// For `down -v`. A volume with a `name` is also shared by projects with different names.
@@ -99,11 +108,14 @@ pub async fn confirm_removal(context: &ProjectContext<'_>) -> Result<()> {
     if !context.containers(&[]).await?.is_empty() {
         names.insert(&project.name);
     }
+    // An `up` in a linked worktree does not make the data its own.
+    let depth = if own.linked.is_some() { usize::MAX } else { 1 };
     for name in names {
         let mut user = Project::default();
         user.name.clone_from(name);
-        if let Some(root) = owner(&context.with_project(&user), &own).await? {
-            confirm(context, name, &root, "deletes its volumes").await?;
+        let all = directories(&context.with_project(&user)).await?;
+        if let Some(root) = all.iter().take(depth).find_map(|one| sibling(&own, one)) {
+            confirm(context, name, &root, "deletes its volumes", true).await?;
         }
     }
     Ok(())

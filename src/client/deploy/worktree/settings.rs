@@ -12,6 +12,7 @@ use orc_compose::model::resources::Volume;
 use orc_compose::record::Location;
 use orc_compose::record::paths::written_volumes;
 use orc_compose::state::labels;
+use orc_compose::worktree::checkout::Checkout;
 use orc_compose::worktree::{PORTS, SETTINGS_FILE, Stored, WorktreeCopy, port_candidates};
 use orc_host::container::Container;
 use orc_host::volume::is_data_path;
@@ -50,6 +51,11 @@ pub async fn establish(connection: &dyn Connection, project: &Project, yes: bool
         choose_suffix(connection, &mut copy, &containers).await?;
         name = copy.settings.name_of(&copy.original);
     }
+    let renamed = copy.containers.iter();
+    let renamed = renamed.map(|(old, rest)| (old.clone(), format!("{name}{rest}")));
+    // `-p` with another name makes no copy of that project.
+    let is_copy = name != copy.original;
+    copy.settings.containers.extend(renamed.filter(|_| is_copy));
     let is_local = !connection.is_remote().await?;
     choose_ports(&mut copy, &name, &containers, is_local)?;
 
@@ -74,6 +80,22 @@ pub async fn establish(connection: &dyn Connection, project: &Project, yes: bool
         }
     }
     Ok(true)
+}
+
+/// The container that `name` means in `directory`: the copy's, if the original has a container of that name.
+pub fn container_name(
+    directory: &Path,
+    daemon: impl FnOnce() -> String,
+    name: &str,
+) -> Result<String> {
+    let own = Checkout::containing(&LocalFiles, directory).and_then(|checkout| checkout.linked);
+    let Some(own) = own else {
+        return Ok(name.to_owned());
+    };
+    let (copies, daemon) = (Stored::read(&LocalFiles, &own)?.copies, daemon());
+    let mut copies = copies.iter().filter(|copy| copy.daemon == daemon);
+    let renamed = copies.find_map(|copy| copy.containers.get(name));
+    Ok(renamed.map_or(name, String::as_str).to_owned())
 }
 
 /// Whether others reach the volume's data under another name, or the same.
