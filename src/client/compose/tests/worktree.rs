@@ -229,7 +229,7 @@ const PARTS: [(&str, &str); 18] = [
     ("SN: {build: ., image: upperN}", ""),
     (
         "sN: {image: a, volumes: ['vN:/a', 'uN:/b']}",
-        "volumes: {vN: {name: fixedN, x-orc-standby: {every: 1m}}, uN: }",
+        "volumes: {vN: {name: fixedN, x-orc-standby: {interval: 1m}}, uN: }",
     ),
     (
         "sN: {image: a, networks: {nN: {ipv4_address: 10.9.N.5}}}",

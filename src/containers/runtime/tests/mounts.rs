@@ -348,7 +348,7 @@ async fn a_directory_of_another_container_can_be_joined(fixture: Fixture) {
     assert_eq!(fixture.run(&spec).await.stdout, "theirs\n");
     for (mount, expected) in [
         (joined("/nope"), "no such file"),
-        (joined("/mine"), "not a directory"),
+        (joined("/mine"), "cannot mount a file onto a directory"),
         (
             Mount::FromNamespace {
                 namespace: shim.namespace_path("uts"),
