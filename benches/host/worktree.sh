@@ -16,7 +16,7 @@ part_worktree() {
 services:
   db:
     image: postgres
-    environment: {POSTGRES_PASSWORD: example, PGHOST: /tmp}
+    environment: {POSTGRES_PASSWORD: example, PGPASSWORD: example, PGHOST: /tmp}
     ports: ["${PORT:-5432}:5432"]
     volumes: [data:/var/lib/postgresql/data]
     healthcheck: {test: pg_isready -h 127.0.0.1, interval: 1s}
