@@ -12,6 +12,7 @@ use orc_terminal::out;
 
 use crate::context::ProjectContext;
 use crate::protection::environment::ask;
+use crate::select;
 use crate::worktree::repository;
 
 const WAY_OUT: &str = "`orc up --worktree` runs a separate copy in a linked worktree";
@@ -75,6 +76,12 @@ pub async fn confirm_change(context: &ProjectContext<'_>, effect: &str) -> Resul
     let project = context.project;
     let Some(own) = among_several(project).filter(|_| !project.files.is_empty()) else {
         return Ok(());
+    };
+    // A build opens the host, and a move the target that the project is not on yet.
+    let located = select::locate(context.connection, project, None).await?;
+    let context = &ProjectContext {
+        location: located.target,
+        ..context.clone()
     };
     let latest = directories(context).await?.into_iter().next();
     let Some(root) = latest.and_then(|directory| sibling(&own, &directory)) else {
