@@ -26,8 +26,7 @@ fn among_several(project: &Project) -> Option<Checkout> {
 
 /// The directories from which the project was deployed, the latest first. Another client leaves only labels.
 async fn directories(context: &ProjectContext<'_>) -> Result<Vec<PathBuf>> {
-    // The command itself reports a damaged record.
-    let revisions = context.record().await.unwrap_or_default().revisions;
+    let revisions = context.record().await?.revisions;
     let mut all = Vec::from_iter(revisions.into_iter().rev().map(|one| one.working_dir));
     if all.is_empty() {
         let containers = context.containers(&[]).await?;
@@ -83,7 +82,12 @@ pub async fn confirm_change(context: &ProjectContext<'_>, effect: &str) -> Resul
         location: located.target,
         ..context.clone()
     };
-    let latest = directories(context).await?.into_iter().next();
+    // The command itself reports a damaged record, and rebuilds it.
+    let latest = directories(context)
+        .await
+        .unwrap_or_default()
+        .into_iter()
+        .next();
     let Some(root) = latest.and_then(|directory| sibling(&own, &directory)) else {
         return Ok(());
     };
@@ -101,7 +105,9 @@ pub async fn confirm_change(context: &ProjectContext<'_>, effect: &str) -> Resul
 /// For `down -v`. A volume with a `name` is also shared by projects with different names.
 pub async fn confirm_removal(context: &ProjectContext<'_>) -> Result<()> {
     let project = context.project;
-    let Some(own) = among_several(project).filter(|_| !project.files.is_empty()) else {
+    // A team's script has the same `-p` in every worktree.
+    let is_guarded = |own: &Checkout| own.linked.is_some() || !project.files.is_empty();
+    let Some(own) = among_several(project).filter(is_guarded) else {
         return Ok(());
     };
     let mut volumes = context.volumes().await?;
@@ -120,7 +126,15 @@ pub async fn confirm_removal(context: &ProjectContext<'_>) -> Result<()> {
     for name in names {
         let mut user = Project::default();
         user.name.clone_from(name);
-        let all = directories(&context.with_project(&user)).await?;
+        let all = match directories(&context.with_project(&user)).await {
+            Err(_) if context.yes || context.options.dry_run => continue,
+            Err(error) => {
+                let text = format!("cannot tell which worktree has the volumes of project {name}");
+                ask(&format!("{text} ({error})")).await?;
+                continue;
+            }
+            Ok(all) => all,
+        };
         if let Some(root) = all.iter().take(depth).find_map(|one| sibling(&own, one)) {
             confirm(context, name, &root, "deletes its volumes", true).await?;
         }
