@@ -16,6 +16,7 @@ use orc_compose::record::Location;
 use orc_compose::state::{labels, names};
 use orc_deploy::select::all_containers;
 use orc_host::container::{Container, ContainerFilter, State};
+use orc_host::swarm::Services;
 use orc_terminal::out;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
@@ -200,15 +201,7 @@ impl Search<'_> {
                     .ask(async |daemon| daemon.host().await?.list_networks().await)
                     .await?;
                 let overlays = self
-                    .ask(async |daemon| {
-                        daemon
-                            .membership()
-                            .await?
-                            .services()
-                            .await?
-                            .list_networks()
-                            .await
-                    })
+                    .ask(async |daemon| cluster(daemon).await?.list_networks().await)
                     .await;
                 all.into_iter()
                     .chain(overlays.unwrap_or_default())
@@ -217,15 +210,7 @@ impl Search<'_> {
             }
             Kind::ClusterServices => {
                 let all = self
-                    .ask(async |daemon| {
-                        daemon
-                            .membership()
-                            .await?
-                            .services()
-                            .await?
-                            .list_services()
-                            .await
-                    })
+                    .ask(async |daemon| cluster(daemon).await?.list_services().await)
                     .await?;
                 all.into_iter().map(|service| service.spec.name).collect()
             }
@@ -286,6 +271,10 @@ impl Search<'_> {
         let (session, deadline) = self.daemon.get_or_init(connect).await.as_ref()?;
         timeout_at(*deadline, request(session)).await.ok()?.ok()
     }
+}
+
+async fn cluster(daemon: &Session) -> Result<Arc<dyn Services>> {
+    daemon.membership().await?.services().await
 }
 
 /// The selected daemon, unless a connection could prompt or start it, as `ssh` may do both. An environment's daemon

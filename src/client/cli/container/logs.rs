@@ -5,7 +5,6 @@ use clap::Args;
 use futures_util::StreamExt;
 use orc_base::{Error, Kind, Time};
 use orc_commands::exit::{OK, Outcome};
-use orc_compose::state::names;
 use orc_deploy::containers::Target;
 use orc_host::Host;
 use orc_host::container::origin::Selector;
@@ -97,9 +96,8 @@ impl Logs {
                     }
                     return show(&*host, &container.id, &self.logs, &details, session.now()).await;
                 }
-                Ok(Target::Service(replicas)) if query.pattern.is_empty() => {
-                    let service = names::service(&replicas[0]).to_owned();
-                    return project_logs::Logs::for_service(self.logs, service)
+                Ok(Target::Service(_)) if query.pattern.is_empty() => {
+                    return project_logs::Logs::for_service(self.logs, name)
                         .run(session, &project)
                         .await;
                 }
@@ -110,10 +108,7 @@ impl Logs {
                     };
                     prefixes = Prefixes::new(false, true, self.logs.timestamps);
                 }
-                Ok(Target::Service(replicas)) => {
-                    query.selector.project = project.load_or_name(&[])?.name;
-                    query.selector.name = names::service(&replicas[0]).to_owned();
-                }
+                Ok(Target::Service(_)) => query.selector.project = project.load_or_name(&[])?.name,
                 Err(error) if error.kind() == Kind::NotFound && session.is_manager().await => {
                     if as_docker && targets::find_task(session, None, &name).await?.is_none() {
                         return Err(error.into());
