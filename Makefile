@@ -356,7 +356,7 @@ FUZZ_SECONDS ?= 300
 FUZZ_TARGETS ?= tar pax manifest config reference dockerfile ignore words compose protobuf spdy patch raft shim
 DOCKERFILES = src/images/dockerfile/testdata/plans src/images/dockerfile/testdata/instructions
 
-fuzz: needs-fuzz ## Fuzzes the parsers that docs/reference/fuzzing.md lists
+fuzz: needs-fuzz ## Fuzzes the parsers that contributing/fuzzing.md lists
 	$(call install,$(FUZZ_PACKAGES))
 	$(CARGO) run --quiet --package orc-hostile --bin hostile-seeds --locked -- target/fuzz/seeds/tar tar
 	$(CARGO) run --quiet --package orc-hostile --bin hostile-seeds --locked -- target/fuzz/seeds/pax pax

@@ -50,7 +50,7 @@ x86_64-apple-darwin | aarch64-apple-darwin)
     linker=(-- -L "framework=$PWD/packaging/macos")
     PATH=$PWD/target/zig/bin:$PATH
     ;;
-*) die "unsupported target $target: docs/guides/installation.md lists the targets" ;;
+*) die "unsupported target $target: contributing/packages.md lists the targets" ;;
 esac
 
 directory=${CARGO_TARGET_DIR:-target}

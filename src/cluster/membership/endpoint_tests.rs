@@ -8,11 +8,11 @@ use orc_base::route::{Access, Body, Route};
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../..");
 const COMMAND: &str = "BLESS=1 cargo test -p orc-membership endpoint";
 const INTRODUCTION: &str = "\
-Who may call each endpoint, and what it may send. [HTTP API](api.md) describes those for scripts; the others below `/orc/` are [internal](../internal/api.md).
+Who may call each endpoint, and what it may send. [HTTP API](api.md) describes those for scripts; the others below `/orc/` are [internal](../../contributing/api.md).
 
 - **Path:** `{}` stands for a name, and `{..}` for one that may contain slashes. Marathon's and Mesos' paths take the prefix `/orc/v1/namespaces/NAME`.
 - **Permission:** it is checked before the body is read. Whoever can open the socket may call all its endpoints. A verb with a resource is what a user needs in the namespace,
-  besides `list pods`, in a [session](../internal/api.md#namespace-sessions) or on the cluster port. For this check, one of `resourceNames` is enough, any write counts for another,
+  besides `list pods`, in a [session](../../contributing/api.md#namespace-sessions) or on the cluster port. For this check, one of `resourceNames` is enough, any write counts for another,
   and Jobs or DaemonSets count for Deployments. Then each object that the request touches is authorized exactly. A [signature](../guides/git.md#webhooks) covers the body, which is hashed but not parsed.
 - **Objects, values:** the most JSON objects, and the most array elements and object members, in a body. They are counted before it is parsed.
 ";

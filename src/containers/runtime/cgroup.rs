@@ -4,7 +4,7 @@
 //! outside the given path is modified, except that parent cgroups are created and, on v2, have controllers
 //! enabled for their children.
 //!
-//! docs/reference/dependencies.md explains why this does not use `cgroups-rs`.
+//! contributing/dependencies.md explains why this does not use `cgroups-rs`.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! The registry client: the OCI distribution API over HTTP.
 //!
-//! docs/reference/dependencies.md explains why it is built on reqwest rather than oci-client.
+//! contributing/dependencies.md explains why it is built on reqwest rather than oci-client.
 //!
 //! `session` is the entry point. It wraps requests to one repository with mirror fallback, authentication and
 //! retries, and `documents`, `blobs`, `tags` and `upload` implement the API on top of it. `http` sends a
