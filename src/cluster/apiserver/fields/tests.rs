@@ -58,7 +58,7 @@ fn the_manual_lists_the_unsupported_fields() {
     );
     let manual = std::fs::read_to_string(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../docs/guides/kubernetes.md"
+        "/../../../docs/reference/kubernetes.md"
     ))
     .unwrap();
     assert!(manual.contains(&table), "{table}");
