@@ -1,4 +1,4 @@
-//! Expected values come from `docs/guides/routes.md` and the Gateway API specification.
+//! Expected values come from `docs/reference/routes.md` and the Gateway API specification.
 
 use serde_json::json;
 

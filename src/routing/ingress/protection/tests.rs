@@ -1,4 +1,4 @@
-//! Expected values come from "Access control" and "TLS to the service" in `docs/guides/routes.md`.
+//! Expected values come from "Access control" in `docs/reference/routes.md`, and from `extensions.md` beside it.
 
 use orc_host::ingress::table::ListenerKind;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Expected values come from `docs/guides/routes.md`.
+//! Expected values come from `docs/reference/routes.md` and `docs/reference/extensions.md`.
 
 use std::time::Duration;
 

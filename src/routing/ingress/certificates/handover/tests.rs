@@ -1,4 +1,4 @@
-//! Expected values come from "Moving a project" in `docs/guides/routes.md`.
+//! Expected values come from "Moving a project" in `docs/reference/routes.md`.
 
 use orc_base::dirs::Dirs;
 use serde_json::json;
