@@ -13,7 +13,7 @@ Who may call each endpoint, and what it may send. [HTTP API](api.md) describes t
 - **Path:** `{}` stands for a name, and `{..}` for one that may contain slashes. Marathon's and Mesos' paths take the prefix `/orc/v1/namespaces/NAME`.
 - **Permission:** it is checked before the body is read. Whoever can open the socket may call all its endpoints. A verb with a resource is what a user needs in the namespace,
   besides `list pods`, in a [session](../../contributing/api.md#namespace-sessions) or on the cluster port. For this check, one of `resourceNames` is enough, any write counts for another,
-  and Jobs or DaemonSets count for Deployments. Then each object that the request touches is authorized exactly. A [signature](../guides/git.md#webhooks) covers the body, which is hashed but not parsed.
+  and Jobs or DaemonSets count for Deployments. Then each object that the request touches is authorized exactly. A [signature](sources.md#webhooks) covers the body, which is hashed but not parsed.
 - **Objects, values:** the most JSON objects, and the most array elements and object members, in a body. They are counted before it is parsed.
 ";
 

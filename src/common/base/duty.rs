@@ -43,11 +43,11 @@ const MAX_TIMER_DELAY: Duration = Duration::from_secs(1);
 
 static RUNNING: Gauge = Gauge::new(
     "orc_duties",
-    "Number of running instances of each of the daemon's background duties.",
+    "Number of running instances of each of the daemon's background tasks.",
 );
 static FAILURES: Counter = Counter::new(
     "orc_duty_failures_total",
-    "Number of failures of background duties, by duty and cause: error or panic.",
+    "Number of failures of background tasks, by duty and cause: error or panic.",
 );
 pub static METRICS: &[&dyn Collector] = &[&RUNNING, &FAILURES];
 

@@ -40,19 +40,19 @@ const PLACES: [(Place, &str); 4] = [
 
 fn guide(key: &Key) -> &'static str {
     match key.name.trim_start_matches("x-orc-") {
-        "autoscale" => "../guides/projects.md#autoscaling",
-        "backup" => "../guides/backups.md",
-        "concurrent" => "../guides/data.md#one-writer",
-        "environments" => "../guides/compose.md#environments",
-        "identity" => "../guides/identity.md",
+        "autoscale" => "cluster.md#autoscaling",
+        "backup" => "backups.md",
+        "concurrent" => "data.md#one-writer",
+        "environments" => "up.md#environments",
+        "identity" => "identity.md",
         "lint" => "compose.md#lint-rules",
-        "outdated" => "../guides/outdated.md",
-        "route" => "../guides/routes.md",
-        "schedule" => "../guides/compose.md#scheduled-services",
-        "shared" => "../guides/data.md#absolute-paths-on-a-cluster",
-        "sops" => "../guides/compose.md#encrypted-files",
-        "standby" => "../guides/standby.md",
-        "storage" => "../guides/csi.md#compose-volumes",
+        "outdated" => "images.md#outdated-images",
+        "route" => "routes.md",
+        "schedule" => "up.md#scheduled-services",
+        "shared" => "data.md#absolute-paths-on-a-cluster",
+        "sops" => "up.md#encrypted-files",
+        "standby" => "volumes.md#standby-copies",
+        "storage" => "csi.md#compose-volumes",
         other => panic!("no guide explains {other}"),
     }
 }
@@ -101,7 +101,7 @@ fn page() -> String {
         for key in keys_at(place) {
             let (name, help, kind) = (key.name, key.help, type_name(key.kind));
             text += &format!(
-                "\n### `{name}`\n\n{help} Type: {kind}. See the [guide]({}).\n",
+                "\n### `{name}`\n\n{help} Type: {kind}. See the [details]({}).\n",
                 guide(key)
             );
             let rows = nested(key.kind, "");

@@ -27,7 +27,7 @@ The *Status* column has one of four values:
 The *Merge* column shows how a value in a later file is combined with the value in an earlier file, unless it is
 tagged `!reset` or `!override`.
 
-The statuses are those on a single host. [From one host to a cluster](../guides/projects.md) lists what differs there; for example, a cluster has external secrets and configs.
+The statuses are those on a single host. [Differences on a cluster](cluster-differences.md) lists the exceptions; for example, a cluster has external secrets and configs.
 
 Every mapping accepts extension keys that start with `x-`. orc preserves them, and acts only on [its own](extensions.md).
 ";
