@@ -3,7 +3,7 @@
 #
 #   [BENCH_NODES=N] benches/nodes/run.sh ORC
 #
-# More than 32 nodes need higher limits of the kernel: see docs/guides/cluster.md. The default is 100 with them, and 30 without.
+# More than 32 nodes need higher limits of the kernel: see docs/reference/cluster.md. The default is 100 with them, and 30 without.
 set -euo pipefail
 export BENCH_NODES=${BENCH_NODES:-$(($(cat /proc/sys/net/ipv4/neigh/default/gc_thresh3) > 10000 ? 100 : 30))}
 [ -n "${IN_NAMESPACES:-}" ] || IN_NAMESPACES=1 exec unshare --mount --net "$0" "$@"

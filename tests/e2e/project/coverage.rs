@@ -68,7 +68,7 @@ fn parity_files() -> Vec<Value> {
 
 /// Returns the names in the first column of the manual's table of differences.
 fn differences() -> Vec<String> {
-    let page = page("guides/projects.md");
+    let page = page("reference/cluster-differences.md");
     let (_, table) = page
         .split_once("## Differences on a cluster")
         .expect("the page has no table of differences");
