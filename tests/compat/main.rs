@@ -19,7 +19,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const SETUPS: [&str; 3] = ["docker", "engine", "orc"];
 
 /// The page with the table of deliberate differences.
-const DIFFERENCES_PAGE: &str = "docs/guides/from-docker.md";
+const DIFFERENCES_PAGE: &str = "docs/reference/docker.md";
 
 fn main() -> Result<ExitCode> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -1,7 +1,7 @@
 //! Loads `registries.json` and Docker's `certs.d` directories.
 //!
 //! ```text
-//! /etc/orc/registries.json                      see docs/guides/registries.md
+//! /etc/orc/registries.json                      see docs/reference/registries.md
 //! /etc/docker/certs.d/<host[:port]>/*.crt       CA certificates
 //! /etc/docker/certs.d/<host[:port]>/*.cert,key  client certificate
 //! ```
