@@ -1,7 +1,7 @@
 //! Mixes backups, restores, copies and failovers into the edits, and kills them at their failpoints.
 //!
 //! Every backup must hold the writes that were acknowledged before it, and nothing that is done to a copy may change
-//! the original or its backups. The expectations are those of `docs/guides/backups.md` and `docs/guides/volumes.md`.
+//! the original or its backups. The expectations are those of `docs/reference/backups.md` and `docs/guides/volumes.md`.
 
 mod steps;
 
