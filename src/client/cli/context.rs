@@ -18,6 +18,7 @@ use crate::batch::for_each;
 use crate::endpoint::DaemonEndpoint;
 use crate::format_flags::FormatFlags;
 use crate::inspect::{Object, OutputFormat};
+use crate::swarm::provision::Install;
 
 const COLUMNS: &[Column] = &[
     ("NAME", "Name"),
@@ -32,7 +33,7 @@ pub(crate) enum Contexts {
     /// Create a context
     #[command(after_help = "Examples:\n  \
         orc context create prod --docker host=ssh://deploy@prod.example\n  \
-        orc --context prod up -d --cluster\n  \
+        orc context install prod\n  \
         orc context create ha --docker host=ssh://n1,host=ssh://n2,host=ssh://n3\n  \
         orc context create eu --kubeconfig ci.yaml\n  \
         orc context create world --members eu,us")]
@@ -52,6 +53,8 @@ pub(crate) enum Contexts {
         #[arg(value_name = "CONTEXT")]
         names: Vec<String>,
     },
+    /// Install or upgrade orc on a context's server, over SSH
+    Install(Install),
     /// List contexts
     #[command(visible_alias = "list")]
     Ls {
@@ -110,10 +113,11 @@ pub(crate) struct Settings {
 }
 
 impl Contexts {
-    /// Does not connect to a daemon.
+    /// Only `install` connects to a daemon.
     pub(crate) async fn run(self, selected: &DaemonEndpoint) -> Outcome {
         let current = selected.context_name();
         match self {
+            Self::Install(command) => return command.run(selected).await,
             Self::Show => out::line(&current),
             Self::Create { from, mut settings } => {
                 if selected.contexts()?.get(&settings.name).is_ok() {

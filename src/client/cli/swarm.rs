@@ -1,7 +1,7 @@
 //! The `orc swarm` commands: this host's cluster membership, and the cluster's settings.
 
 pub(crate) mod nodes;
-mod provision;
+pub(crate) mod provision;
 pub(crate) mod recovery;
 pub(crate) mod secrets_configs;
 mod unlock;

@@ -1,4 +1,4 @@
-//! `node add` and `swarm upgrade`.
+//! `context install`, `node add` and `swarm upgrade`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,26 +11,55 @@ use orc_commands::provision::{self, Binaries, NewNode};
 use orc_host::swarm::find;
 use orc_terminal::out;
 
+use crate::endpoint::DaemonEndpoint;
 use crate::session::Session;
 use crate::swarm::Role;
 
 #[derive(Debug, Args)]
-struct InstallFlags {
+struct BinaryFlags {
     /// The orc binary to install [default: this one]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Install from a release, for each host's architecture
     #[arg(long, value_name = "DIR|URL", conflicts_with = "binary")]
     release: Option<String>,
+}
+
+impl BinaryFlags {
+    fn open(&self, endpoint: &DaemonEndpoint) -> Result<Binaries> {
+        let own_binary = endpoint.local.binary()?;
+        Binaries::open(self.release.clone(), self.binary.clone(), own_binary)
+    }
+}
+
+#[derive(Debug, Args)]
+struct InstallFlags {
+    #[command(flatten)]
+    source: BinaryFlags,
     /// Maximum time for a node to become ready
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = units::parse_duration)]
     timeout: Duration,
 }
 
-impl InstallFlags {
-    fn binaries(&self, session: &Session) -> Result<Binaries> {
-        let own_binary = session.endpoint.local.binary()?;
-        Binaries::open(self.release.clone(), self.binary.clone(), own_binary)
+/// Install or upgrade orc on a context's server, over SSH
+#[derive(Debug, Args)]
+pub(crate) struct Install {
+    #[command(flatten)]
+    source: BinaryFlags,
+    /// A context with the SSH login of root, or of a user with passwordless sudo
+    #[arg(value_name = "CONTEXT")]
+    name: String,
+}
+
+impl Install {
+    pub(crate) async fn run(self, selected: &DaemonEndpoint) -> Outcome {
+        let endpoint = selected.context_endpoint(&self.name)?;
+        let mut binaries = self.source.open(selected)?;
+        or_interrupted(async {
+            provision::install(&self.name, &endpoint, &mut binaries).await?;
+            Ok(OK)
+        })
+        .await
     }
 }
 
@@ -58,7 +87,7 @@ pub(crate) struct Add {
 
 impl Add {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let mut binaries = self.install.binaries(session)?;
+        let mut binaries = self.install.source.open(&session.endpoint)?;
         let new_node = NewNode {
             login: self.login,
             is_manager: self.role == Role::Manager,
@@ -97,7 +126,7 @@ pub(crate) struct Upgrade {
 
 impl Upgrade {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let mut binaries = self.install.binaries(session)?;
+        let mut binaries = self.install.source.open(&session.endpoint)?;
         let membership = session.membership().await?;
         let mut nodes = membership.nodes().await?;
         let mut selected = Vec::new();

@@ -69,16 +69,7 @@ pub async fn add(
         } else {
             let name = preflight(&facts, new_node, &nodes)?;
             let binary = binaries.get(facts.architecture()).await?;
-            if !facts.has_binary(&binary) {
-                out::note(&format!("Installing orc on {name}"));
-                host.install(&binary).await?;
-            }
-            host.restart(true).await?;
-            if facts.get("systemd").is_empty() {
-                out::warning(&format!(
-                    "{name} does not run systemd: configure its init system to run `orc daemon run` at boot"
-                ));
-            }
+            host.set_up(&name, &facts, &binary).await?;
             out::note(&format!("Joining {name}"));
             join(membership, &host, &facts, new_node, &name, &managers).await?;
             (name, host.probe().await?.get("version").to_owned())
@@ -104,12 +95,8 @@ fn preflight(facts: &HostFacts, new_node: &NewNode, nodes: &[Node]) -> Result<St
         .get("time")
         .parse()
         .map_or(0, |time: i64| time.abs_diff(SystemClock.now().secs()));
-    let problem = if !facts.get("system").starts_with("Linux ") {
-        format!(
-            "a node needs Linux, but this host runs `{}`",
-            facts.get("system")
-        )
-    } else if !matches!(facts.get("state"), "" | "inactive") {
+    facts.require_linux()?;
+    let problem = if facts.is_in_cluster() {
         "it belongs to another cluster, or was removed from this one: run `orc swarm leave` there"
             .to_owned()
     } else if nodes.iter().any(|node| node.name == name) {

@@ -54,7 +54,7 @@ enum Source {
     Missing,
 }
 
-/// Where `node add` and `swarm upgrade` get orc from.
+/// Where the binary for a host comes from.
 #[derive(Debug)]
 pub struct Binaries(Source);
 
@@ -94,7 +94,7 @@ impl Binaries {
                 Ok(binaries[architecture].clone())
             }
             Source::Missing => Err(Error::invalid(format!(
-                "this orc is only a client, and cannot run a node: {RELEASE_HINT}"
+                "this orc is only a client, and cannot run a daemon: {RELEASE_HINT}"
             ))),
         }
     }

@@ -56,6 +56,10 @@ restart() {
     fi
 }
 
+admit() {
+    if [ "${SUDO_USER:-root}" != root ] && getent group orc >/dev/null; then usermod -aG orc "$SUDO_USER"; fi
+}
+
 run() { "$orc" "$@"; }
 
 # A login script's output may lack its last newline.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use orc_base::{Context, Error, Result};
 use orc_host::swarm::{Membership, Node, NodeState};
-use orc_terminal::escape;
+use orc_terminal::{escape, out};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -56,6 +56,20 @@ impl HostFacts {
         self.get("digest") == binary.digest.hex()
     }
 
+    pub(super) fn require_linux(&self) -> Result<()> {
+        let system = self.get("system");
+        if system.starts_with("Linux ") {
+            return Ok(());
+        }
+        Err(Error::conflict(format!(
+            "the daemon needs Linux, but this host runs `{system}`"
+        )))
+    }
+
+    pub(super) fn is_in_cluster(&self) -> bool {
+        !matches!(self.get("state"), "" | "inactive")
+    }
+
     /// The output of `uname -m`.
     pub(super) fn architecture(&self) -> &str {
         self.get("system").rsplit(' ').next().unwrap_or_default()
@@ -90,6 +104,34 @@ impl TargetHost {
             .await
             .map(drop)
             .context(|| "install orc")
+    }
+
+    /// Installs the binary unless the host has it, and starts its daemon as a service.
+    pub(super) async fn set_up(
+        &self,
+        name: &str,
+        facts: &HostFacts,
+        binary: &Binary,
+    ) -> Result<()> {
+        if !facts.has_binary(binary) {
+            out::note(&format!("Installing orc on {name}"));
+            self.install(binary).await?;
+        }
+        self.restart(true).await?;
+        if facts.get("systemd").is_empty() {
+            out::warning(&format!(
+                "{name} does not run systemd: configure its init system to run `orc daemon run` at boot"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Lets a login with sudo use the daemon's socket.
+    pub(super) async fn admit_login(&self) -> Result<()> {
+        self.run(&["admit"], b"")
+            .await
+            .map(drop)
+            .context(|| "add the user to the group orc")
     }
 
     /// With `enable`, also enables the daemon as a system service.

@@ -85,7 +85,7 @@ impl Ssh {
         let status = timeout(EXIT_TIMEOUT, child.wait()).await;
         Err(Error::unavailable(match status.ok().and_then(|status| status.ok()?.code()) {
             Some(255) => "ssh could not connect or log in".to_owned(),
-            Some(127) => "`orc` is not in the PATH of the remote user: install it there".to_owned(),
+            Some(127) => "`orc` is not in the PATH of the remote user: install it with `orc context install CONTEXT`".to_owned(),
             Some(code @ 1..) => format!("`orc system dial-stdio` exited with status {code} on the remote host"),
             _ => "unexpected output from the remote host: its login scripts must not print anything".to_owned(),
         }))
