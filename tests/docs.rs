@@ -1,6 +1,8 @@
-//! Checks that `docs/reference/cli.md` matches the `--help` output exactly, and that the manual's links resolve.
+//! Checks that `docs/reference/cli.md` matches the `--help` output exactly.
 //!
 //! `BLESS=1 cargo test -p orc docs` regenerates the page.
+
+mod pages;
 
 use std::path::Path;
 use std::process::Command;
@@ -90,51 +92,4 @@ fn cli_reference_matches_help() {
         generated == committed,
         "docs/reference/cli.md is out of date: run `BLESS=1 cargo test -p orc docs`"
     );
-}
-
-/// The anchors of a page's headings, as GitHub derives them.
-fn anchors(text: &str) -> Vec<String> {
-    let headings = text.lines().filter(|line| line.starts_with('#'));
-    let anchor = |line: &str| {
-        let title = line.trim_start_matches('#').trim().to_lowercase();
-        title
-            .replace(' ', "-")
-            .replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
-    };
-    headings.map(anchor).collect()
-}
-
-#[test]
-fn links_resolve() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let read = |path: &Path| std::fs::read_to_string(path).expect("read the page");
-    let (mut dead, mut count) = (Vec::new(), 0);
-    for directory in [".", "docs", "docs/guides", "docs/reference", "src"] {
-        let entries = std::fs::read_dir(root.join(directory)).expect("list the pages");
-        let pages = entries.map(|entry| entry.expect("read the entry").path());
-        for page in pages.filter(|path| path.extension().is_some_and(|suffix| suffix == "md")) {
-            let text = read(&page);
-            let links = text
-                .split("](")
-                .skip(1)
-                .filter_map(|rest| rest.split(')').next());
-            for link in links.filter(|link| !link.contains([':', ' '])) {
-                let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-                let target = if file.is_empty() {
-                    page.clone()
-                } else {
-                    root.join(directory).join(file)
-                };
-                count += 1;
-                if !target.exists()
-                    || !anchor.is_empty()
-                        && !anchors(&read(&target)).iter().any(|known| known == anchor)
-                {
-                    dead.push(format!("{}: {link}", page.display()));
-                }
-            }
-        }
-    }
-    assert!(count > 300, "found only {count} links");
-    assert_eq!(dead, [""; 0]);
 }
