@@ -224,6 +224,7 @@ transcripts! {
     verdicts: host, cluster;
     jobs: host, cluster;
     routed_updates: host, cluster;
+    default_updates: host, cluster;
     early_probes: host, cluster;
     early_databases: host;
     cluster_defaults: host;

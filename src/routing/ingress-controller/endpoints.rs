@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::secret_data::CA_KEY;
 use crate::source::shares_auth;
+use crate::updates::is_compose;
 use crate::view::{Canaries, TlsPolicy, View};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
@@ -167,6 +168,7 @@ impl View {
                 text(port, "appProtocol"),
                 "kubernetes.io/h2c" | "grpc" | "h2c"
             ),
+            is_starting: self.updates.is_starting(service),
             is_idle: deployments().any(|item| item.annotation(IDLE_TIMEOUT).is_some()),
             is_awake: deployments().any(|item| *item.get(&["spec", "replicas"]) != 0),
             ..Replicas::default()
@@ -214,7 +216,8 @@ impl View {
                 }
             }
         }
-        if replicas.ready.is_empty() && !replicas.is_idle {
+        // The last task of a Compose service is drained too, so that its stop cuts off no request.
+        if replicas.ready.is_empty() && !replicas.is_idle && !is_compose(service) {
             replicas.is_terminating = !terminating.is_empty();
             replicas.ready = terminating;
         }

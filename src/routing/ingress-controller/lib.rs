@@ -27,6 +27,7 @@ mod secret_lookup;
 mod secret_store;
 mod source;
 mod status;
+mod updates;
 mod view;
 mod workloads;
 

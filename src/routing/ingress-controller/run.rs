@@ -203,6 +203,7 @@ impl Controller<'_> {
 
     async fn reconcile(&mut self, now: Time) -> Result<()> {
         let shared = self.nodes.shared.clone();
+        self.view.updates.now = Some(now);
         self.view.taken_ports = self.ports.taken(&self.view);
         self.view.backend_tls = backend_tls::resolve(&self.view);
         let mut patches = self

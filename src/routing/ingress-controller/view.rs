@@ -25,6 +25,7 @@ pub(super) struct View {
     /// Keyed by Deployment UID.
     pub(super) canaries: BTreeMap<String, Canaries>,
     pub(super) network_policies: super::policies::PolicyView,
+    pub(super) updates: super::updates::Updates,
     /// The node ports that the proxy cannot use, each with the reason.
     pub(super) taken_ports: BTreeMap<u16, String>,
 }
@@ -61,18 +62,21 @@ impl View {
             object.namespace().to_owned(),
             object.name().to_owned(),
         );
-        match relevant_fields(kind, object) {
+        let is_updated = kind == "Deployment" && self.updates.set(&object);
+        let has_changed = match relevant_fields(kind, object) {
             Some(object) if self.objects.get(&key) == Some(&object) => false,
             Some(object) => {
                 self.objects.insert(key, object);
                 true
             }
             None => self.objects.remove(&key).is_some(),
-        }
+        };
+        has_changed || is_updated
     }
 
     pub(super) fn remove(&mut self, kind: &'static str, namespace: String, name: String) -> bool {
         self.network_policies.remove(kind, &namespace, &name)
+            | (kind == "Deployment" && self.updates.remove(&namespace, &name))
             | self.objects.remove(&(kind, namespace, name)).is_some()
     }
 

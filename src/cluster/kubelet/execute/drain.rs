@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use orc_base::Result;
+use orc_host::swarm::COMPOSE;
 use orc_kube::kinds::ENDPOINT_SLICE;
 use orc_kube::withdrawal::{MAX_DRAIN_TIME, Withdrawal};
 use orc_kube::{LabelSelector, ListOptions, Object, Scope};
@@ -165,9 +166,11 @@ fn listing(slices: &[Object], pod: &str, pod_ips: &[String], host_network: bool)
         }
         is_listed = true;
         is_serving |= conditions["serving"] != false;
-        // The proxies keep the pod under `publishNotReadyAddresses`, and while nothing replaces it.
-        is_kept |=
-            is_ready(endpoint) || !has_ready_endpoint(slices, slice.label(SERVICE_NAME_LABEL));
+        // The proxies keep the pod under `publishNotReadyAddresses`, and while nothing replaces it, unless it is a
+        // task of a Compose service.
+        is_kept |= is_ready(endpoint)
+            || slice.label(COMPOSE) != Some("true")
+                && !has_ready_endpoint(slices, slice.label(SERVICE_NAME_LABEL));
         let numbers = slice.list(&["ports"]).iter();
         ports.extend(numbers.filter_map(|port| u16::try_from(port["port"].as_u64()?).ok()));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use orc_base::Time;
 use orc_base::subnet::Subnet;
 use orc_host::container::origin::{PROJECT_LABELS, SERVICE_LABELS};
-use orc_host::container::{Container, HealthStatus, NetworkMode, State};
+use orc_host::container::{Container, EARLY_PROBES_LABEL, HealthStatus, NetworkMode, State};
 use orc_host::ingress::table::{ListenerKind, RouteTable};
 use orc_host::network::cluster::{Ipv6Prefix, POD_NAMESPACE, POD_NETWORK, POD_WORKLOAD};
 use orc_host::network::{Endpoint, Network};
@@ -17,6 +17,8 @@ use crate::local::system::Redirect;
 /// A service keeps its routes this long after its last container stopped, and a new container may take this long to
 /// listen.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
+/// The same for a container that replaces another: from its creation until that one has stopped, and then to listen.
+const REPLACEMENT_PERIOD: Duration = Duration::from_secs(60);
 /// How long a container may be down during a restart.
 const RESTART_GAP: Duration = Duration::from_secs(1);
 /// The labels that differ between versions of a service.
@@ -280,8 +282,12 @@ pub(super) fn is_starting(container: &Container, now: Time) -> bool {
     match (&container.state, &container.health) {
         _ if container.restart_count > 1 => false,
         (State::Running { .. }, Some(health)) => health.status == HealthStatus::Starting,
-        (State::Running { started_at, .. }, None) => now.since(*started_at) < GRACE_PERIOD,
-        (State::Created { exit: None }, _) => now.since(container.created) < GRACE_PERIOD,
+        (State::Running { started_at, .. }, None) => {
+            now.since(*started_at) < grace_period(container)
+        }
+        (State::Created { exit: None }, _) => {
+            now.since(container.created) < grace_period(container)
+        }
         (State::Exited { exit }, _) => now.since(exit.finished_at) < RESTART_GAP,
         _ => false,
     }
@@ -293,5 +299,13 @@ pub(super) fn keeps_routes_active(container: &Container, now: Time) -> bool {
         .state
         .exit()
         .map_or(container.created, |exit| exit.finished_at);
-    container.state.is_active() || now.since(changed) < GRACE_PERIOD
+    container.state.is_active() || now.since(changed) < GRACE_PERIOD || is_starting(container, now)
+}
+
+fn grace_period(container: &Container) -> Duration {
+    // Compose gives the label a value on a replacement.
+    match container.labels.get(EARLY_PROBES_LABEL) {
+        Some(value) if !value.is_empty() => REPLACEMENT_PERIOD,
+        _ => GRACE_PERIOD,
+    }
 }
