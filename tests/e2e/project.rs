@@ -224,6 +224,8 @@ transcripts! {
     verdicts: host, cluster;
     jobs: host, cluster;
     routed_updates: host, cluster;
+    startup: host, cluster;
+    crash_loops: host, cluster;
     default_updates: host, cluster;
     early_probes: host, cluster;
     early_databases: host;

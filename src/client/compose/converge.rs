@@ -590,6 +590,7 @@ impl<'a> Step<'a> {
                     containers: &Vec::from_iter(containers.iter().map(id)),
                     condition: *until,
                     timeout: *timeout,
+                    crash_time: self.context.plan.crash_time(service),
                     early: early.map(|_| &head_start),
                 };
                 let waited = wait::wait(host, changes, &request, &on_progress).await;

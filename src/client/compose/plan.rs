@@ -10,6 +10,7 @@ pub(crate) mod claims;
 pub mod client_steps;
 pub mod cluster_action;
 pub mod compare;
+mod crash_time;
 pub(crate) mod decide;
 mod describe;
 mod down;
@@ -379,6 +380,8 @@ pub struct Plan {
     pub rolls_back_for: Option<String>,
     /// A service of a cluster is stopped without its ports or networks, and a failure may leave it so.
     pub has_interim_specs: bool,
+    /// The services that have no dependency to wait for. See [`Self::crash_time`].
+    pub(crate) unexcused: BTreeSet<String>,
     /// The config hashes that depend on container IDs, by service.
     pub(crate) shared_configs: BTreeMap<String, SharedConfig>,
     /// The previous specs of the networks that the plan recreates.

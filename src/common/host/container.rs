@@ -596,8 +596,8 @@ pub struct Details {
     /// Whether it is healthy only by an [early probe](EARLY_PROBES_LABEL).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_health_early: bool,
-    /// Whether it has a TCP listener outside loopback. Known only for a container with [`EARLY_PROBES_LABEL`] and
-    /// without a health check. Lists leave it out.
+    /// Whether it has a TCP listener outside loopback, and has accepted all connections. Known only for a container
+    /// with [`EARLY_PROBES_LABEL`] and without a health check. Lists leave it out.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_listening: bool,
 }

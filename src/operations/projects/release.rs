@@ -9,6 +9,7 @@ pub(crate) mod replay;
 pub(crate) mod revision;
 pub(crate) mod rollback;
 pub(crate) mod secrets;
+pub(crate) mod startup;
 pub(crate) mod state;
 pub(crate) mod up;
 pub(crate) mod verdict;

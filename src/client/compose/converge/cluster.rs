@@ -264,7 +264,11 @@ impl Cluster {
         let mut diagnosis: Option<Diagnosis> = None;
         let mut diagnosed: Option<Instant> = None;
         let mut starting = BTreeMap::new();
-        let mut crashes = wait.until.map(|until| CrashTimer::new(until, wait.timeout));
+        let key = head_start.wait.service.as_deref().unwrap_or_default();
+        let crash_time = head_start.plan.crash_time(key);
+        let mut crashes = wait
+            .until
+            .map(|until| CrashTimer::new(until, wait.timeout, crash_time));
         loop {
             let snapshot = self.poll().await?;
             let service = snapshot

@@ -72,6 +72,8 @@ pub(crate) struct WaitRequest<'a> {
     pub(crate) containers: &'a [String],
     pub(crate) condition: WaitCondition,
     pub(crate) timeout: Option<Duration>,
+    /// See [`crate::plan::Plan::crash_time`].
+    pub(crate) crash_time: Duration,
     /// `None` if only a regular probe counts.
     pub(crate) early: Option<&'a HeadStart<'a>>,
 }
@@ -89,7 +91,7 @@ pub(crate) async fn wait(
     for name in request.containers {
         let mut receiver = events.0.subscribe();
         let mut last = String::new();
-        let mut crashes = CrashTimer::new(condition, request.timeout);
+        let mut crashes = CrashTimer::new(condition, request.timeout, request.crash_time);
         loop {
             let container = host.inspect_container(name).await?;
             let label = match request.containers.len() {

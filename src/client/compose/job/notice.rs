@@ -39,6 +39,8 @@ pub enum Notice {
         platform: String,
         builder: String,
     },
+    /// What `up --wait` is still waiting for.
+    NotReady(String),
     /// An update has taken these routed services down.
     RoutesAreDown(Vec<String>),
     /// A move would take the data along.

@@ -11,6 +11,7 @@ use std::ops::Not;
 use std::time::Duration;
 
 use orc_base::Time;
+use orc_host::container::restarts::Restarts;
 use orc_host::container::{Container, HealthStatus, RestartPolicy, State};
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +22,7 @@ use crate::record::{NORMAL_EXITS, Outcome, Record, Revision, Running, ServiceRev
 /// A container without a health check counts as ready at once, so it must also run for this long.
 pub const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// A service may crash until its database is up.
-const CRASH_TIME: Duration = Duration::from_secs(30);
+pub const CRASH_TIME: Duration = Duration::from_secs(30);
 /// Also how long a service without a health check may take to listen, and how long a job is awaited.
 pub const TRIAL_TIME: Duration = Duration::from_mins(1);
 /// An alert waits no longer for a verdict, whose daemon may have stopped.
@@ -166,13 +167,7 @@ impl Trial {
             .and_then(|routes| routes.refusal.as_ref());
         match refusal.filter(|_| replicas.standing >= Standing::Settled) {
             Some(reason) => {
-                // One that has passed its check has no excuse.
-                let is_checked = containers.iter().all(|replica| replica.health.is_some());
-                let patience = if is_checked {
-                    2 * SETTLE_TIME
-                } else {
-                    TRIAL_TIME
-                };
+                let patience = listen_time(containers);
                 let standing = Standing::after(evidence.now.since(self.since), patience);
                 Verdict {
                     reason: format!("route of {service}: {reason}"),
@@ -183,7 +178,7 @@ impl Trial {
         }
     }
 
-    fn judge_replica(self, replica: &Container, now: Time) -> Verdict {
+    pub fn judge_replica(self, replica: &Container, now: Time) -> Verdict {
         let (age, health) = (now.since(self.since), replica.regular_health());
         let crashing = Standing::after(age, CRASH_TIME);
         let ended = if replica.spec.restart == RestartPolicy::No {
@@ -220,8 +215,10 @@ impl Trial {
             }
             _ => return Standing::Stopped.into(),
         };
-        match (replica.details.restarts, health) {
-            (Some(restarts), _) if restarts.is_crash_loop(uptime) => {
+        let restarts = replica.details.restarts;
+        let may_loop = restarts.is_some_and(|restarts| restarts.is_crash_loop(uptime));
+        match (restarts, health) {
+            (Some(restarts), _) if may_loop && !has_recovered(restarts, uptime) => {
                 fails(crashing, "does not keep running")
             }
             (Some(_), _) if uptime < SETTLE_TIME => Standing::Pending.into(),
@@ -236,7 +233,7 @@ impl Trial {
                 // The start time of a task is by the clock of its node, which may be ahead.
                 if age < settled || uptime < SETTLE_TIME && age < CRASH_TIME {
                     Standing::Pending.into()
-                } else if age < proven {
+                } else if age < proven || may_loop {
                     Standing::Settled.into()
                 } else {
                     Standing::Proven.into()
@@ -246,8 +243,22 @@ impl Trial {
     }
 }
 
+/// How long these replicas may refuse connections on the port of a route. One that has passed its check has no excuse.
+pub fn listen_time(replicas: &[Container]) -> Duration {
+    if replicas.iter().all(|replica| replica.health.is_some()) {
+        2 * SETTLE_TIME
+    } else {
+        TRIAL_TIME
+    }
+}
+
+/// Whether a replica has clearly outlasted the run in which it crashed, as one does once its database is up.
+pub fn has_recovered(restarts: Restarts, uptime: Duration) -> bool {
+    uptime >= restarts.run_time + SETTLE_TIME
+}
+
 impl Revision {
-    fn trials(&self) -> impl Iterator<Item = (&String, Trial)> {
+    pub fn trials(&self) -> impl Iterator<Item = (&String, Trial)> {
         self.services
             .iter()
             .filter_map(|(name, service)| Some((name, service.trial?)))

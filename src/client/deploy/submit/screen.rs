@@ -115,8 +115,9 @@ impl<'a> Screen<'a> {
         let is_quiet = matches!(self.options.progress, Mode::Quiet | Mode::Json);
         match &message {
             Message::Warning(text) => out::warning(text),
-            Message::Notice(Notice::CrossBuild { .. } | Notice::RestoredSecrets(_)) if is_quiet => {
-            }
+            Message::Notice(
+                Notice::CrossBuild { .. } | Notice::RestoredSecrets(_) | Notice::NotReady(_),
+            ) if is_quiet => {}
             Message::Notice(Notice::NothingToKill) if !self.options.events.as_docker => {}
             Message::Notice(notice) => print(self.project, notice),
         }
@@ -185,8 +186,9 @@ pub(crate) fn print(project: &str, notice: &Notice) {
             platform,
             builder,
         } => format!("Image {image} is built for {platform}, because no {builder} node may run it"),
+        Notice::NotReady(reason) => format!("Not ready yet: {reason}"),
         Notice::RoutesAreDown(services) => format!(
-            "The previous version of {} no longer runs: `orc compose rollback` restores it, and this would have kept it: `deploy: {{update_config: {{order: start-first}}}}`.",
+            "The previous version of {} no longer runs, and this would have kept it: `deploy: {{update_config: {{order: start-first}}}}`.",
             services.join(", ")
         ),
         Notice::CanMoveVolume { volume, node } => format!(

@@ -110,7 +110,7 @@ fn pause(earlier: u32, took: Duration) -> Duration {
 /// See [`orc_host::container::Details::is_listening`].
 pub(crate) fn is_listening(core: &Core, container: &ContainerHandle) -> bool {
     open_listeners(core, container)
-        .is_some_and(|mut listeners| listeners.any_outside_loopback().unwrap_or(false))
+        .is_some_and(|mut listeners| listeners.are_accepting().unwrap_or(false))
         && !shares_network(core, container)
 }
 

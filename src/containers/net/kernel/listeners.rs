@@ -24,6 +24,8 @@ const ADDRESS_OFFSET: usize = 8;
 /// Those of `id.idiag_sport` and `idiag_inode`.
 const PORT_OFFSET: usize = 4;
 const INODE_OFFSET: usize = 68;
+/// That of `idiag_rqueue`, which for a listener counts the connections that it has not accepted.
+const QUEUE_OFFSET: usize = 56;
 
 /// Keeps its namespace alive until it is dropped.
 #[derive(Debug)]
@@ -41,16 +43,29 @@ impl Listeners {
         Ok(!self.outside_loopback()?.is_empty())
     }
 
+    /// Like [`Self::any_outside_loopback`], and no connection is waiting to be accepted.
+    pub fn are_accepting(&mut self) -> Result<bool> {
+        let sockets = self.sockets()?;
+        let is_clear =
+            |socket: &Vec<u8>| socket.get(QUEUE_OFFSET..QUEUE_OFFSET + 4) == Some(&[0; 4]);
+        Ok(!sockets.is_empty() && sockets.iter().all(is_clear))
+    }
+
     /// The ports of those listeners, each with the inode of a socket.
     pub fn outside_loopback(&mut self) -> Result<BTreeMap<u16, u32>> {
-        let mut sockets = self.dump::<4>(AddressFamily::INET)?;
-        sockets.extend(self.dump::<16>(AddressFamily::INET6)?);
+        let sockets = self.sockets()?;
         let parse = |socket: &Vec<u8>| {
             let port = u16::from_be_bytes(*socket.get(PORT_OFFSET..)?.first_chunk()?);
             let inode = u32::from_ne_bytes(*socket.get(INODE_OFFSET..)?.first_chunk()?);
             Some((port, inode))
         };
         Ok(sockets.iter().filter_map(parse).collect())
+    }
+
+    fn sockets(&mut self) -> Result<Vec<Vec<u8>>> {
+        let mut sockets = self.dump::<4>(AddressFamily::INET)?;
+        sockets.extend(self.dump::<16>(AddressFamily::INET6)?);
+        Ok(sockets)
     }
 
     fn dump<const LEN: usize>(&mut self, family: AddressFamily) -> Result<Vec<Vec<u8>>>

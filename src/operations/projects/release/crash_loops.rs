@@ -1,5 +1,5 @@
-//! Warns about crash loops that `up --wait` leaves as they are. They do not fail it: Docker Compose succeeds
-//! too, and a container that has just recovered still counts as looping.
+//! Warns about the crash loops of services that `up --wait` leaves as they are, and that are no longer on trial. They do
+//! not fail it: a container that has just recovered still counts as looping.
 
 use orc_base::{Result, Time};
 use orc_compose::converge::diagnosis::Diagnosis;

@@ -17,7 +17,7 @@ use crate::files::manifest;
 use crate::record;
 use crate::release::failed_update::Undo;
 use crate::release::state::RecordedState;
-use crate::release::verdict;
+use crate::release::{startup, verdict};
 
 /// The command's plan has succeeded. If its job then needs more, the next one must not force anything again.
 #[derive(Clone)]
@@ -152,9 +152,14 @@ impl RecordedState {
                     .revisions
                     .last()
                     .is_some_and(|latest| is_in_checkout(&latest.working_dir));
+        let awaits_startup = up.wait
+            && up.start
+            && verb == "up"
+            && !up.swarm_semantics
+            && !context.project.as_docker;
         let (before, earlier) = (
             self.running.clone(),
-            up.awaits_verdict.then(|| self.clone()),
+            (up.awaits_verdict || awaits_startup).then(|| self.clone()),
         );
         // A revision that failed on its certificate or its backup settings can succeed without starting anything. One that lacks a hook cannot.
         let services = || context.project.services.values();
@@ -190,7 +195,7 @@ impl RecordedState {
                 self.record.mark_incomplete(outcome.misses_hooks);
                 return Err(Box::pin(self.fail(
                     context,
-                    plan,
+                    (up, plan),
                     &deployed,
                     &outcome.rollbacks,
                     failure,
@@ -214,7 +219,13 @@ impl RecordedState {
             && let Err(failure) = context
                 .turn
                 .expiry
-                .cancel_on_expiry(Box::pin(verdict::wait(context, &intent)))
+                .cancel_on_expiry(Box::pin(async {
+                    if up.awaits_verdict {
+                        verdict::wait(context, &intent).await
+                    } else {
+                        startup::wait(context, up, plan, &intent, (&before, &self.running)).await
+                    }
+                }))
                 .await?
         {
             // With the trials as they have begun.
@@ -223,7 +234,7 @@ impl RecordedState {
                 .pop_if(|latest| latest.outcome == Outcome::Unfinished);
             self.record.begin(&intent, &deployed, &self.running)?;
             earlier.take_record(self);
-            return Err(Box::pin(earlier.fail(context, plan, &deployed, &[], failure)).await);
+            return Err(Box::pin(earlier.fail(context, (up, plan), &deployed, &[], failure)).await);
         }
         self.record.environment = environment;
         self.find_images(context, &deployed).await;
@@ -246,10 +257,10 @@ impl RecordedState {
     async fn fail(
         mut self,
         context: &ProjectContext<'_>,
-        plan: &Plan,
+        (up, plan): (&Up, &Plan),
         deployed: &BTreeSet<String>,
         rollbacks: &[(String, Option<String>)],
-        failure: Error,
+        mut failure: Error,
     ) -> Error {
         let before = self.clone();
         if self.observe_again(context).await {
@@ -279,6 +290,14 @@ impl RecordedState {
                     })
             };
             let services = Vec::from_iter(deployed.iter().filter(is_down).cloned());
+            let has_replaced = before.running.services.iter().any(|(name, old)| {
+                self.running
+                    .fingerprint(name)
+                    .is_some_and(|new| *new != old.fingerprint)
+            });
+            if up.wait && has_replaced && !up.awaits_verdict || !services.is_empty() {
+                failure = with_way_back(context, &self.record, failure);
+            }
             if !services.is_empty() {
                 context.notice(Notice::RoutesAreDown(services));
             }
@@ -371,6 +390,20 @@ pub(crate) fn check_member(context: &ProjectContext<'_>, record: &Record) -> Res
         project.name,
         file.display()
     )))
+}
+
+/// Adds the command that undoes the failed revision, if there is one to return to.
+pub(super) fn with_way_back(
+    context: &ProjectContext<'_>,
+    record: &Record,
+    failure: Error,
+) -> Error {
+    let (Ok(target), false) = (record.rollback_target(), context.project.as_docker) else {
+        return failure;
+    };
+    let number = target.number;
+    let text = format!("{failure}\n`orc rollback` returns to revision {number}");
+    Error::new(failure.kind(), text)
 }
 
 /// Its containers may be ready, which would otherwise make it `recovered`.

@@ -16,7 +16,7 @@ use crate::data::{journal, policy};
 use crate::files::manifest;
 use crate::protection::settings::{self, Protection};
 use crate::protection::standby::Standbys;
-use crate::release::revision::{amend, check_member, mark_failed};
+use crate::release::revision::{amend, check_member, mark_failed, with_way_back};
 use crate::release::state::RecordedState;
 use crate::release::{crash_loops, secrets, verdict};
 use crate::{record, routes};
@@ -129,7 +129,10 @@ pub(super) async fn fail_late(
         latest.time >= began && (!latest.repeats || options.rollback || options.is_restore)
     };
     match amend(context, is_own, mark_failed).await {
-        Some(_) => error,
+        Some(_) => match record::read(context).await {
+            Ok(record) if by == "up" => with_way_back(context, &record, error),
+            _ => error,
+        },
         // Nothing has changed, so a rollback must not undo the release before.
         None => reject(context, options, by, error).await,
     }
@@ -222,10 +225,11 @@ pub(crate) async fn deploy(
                 .await?,
         ))
     };
-    let (protection, plan) = match prepare.await {
+    let (protection, mut plan) = match prepare.await {
         Ok(prepared) => prepared,
         Err(error) => return Err(state.reject(context, options, verb, error).await),
     };
+    plan.limit_crashes(context.project);
     let mut intent = state.describe(context, &plan, verb)?;
     manifest::use_servers_copies(context, &mut intent).await?;
     state.secrets = secrets::identify(context, &state.record, &mut intent).await;

@@ -9,6 +9,7 @@ use orc_compose::record::judge::{Evidence, JOB_TIME, RouteFaults, SETTLE_TIME, S
 use orc_compose::record::{Location, Outcome, Record, Revision, Running};
 use orc_compose::state::target::optional;
 use orc_compose::state::task_containers;
+use orc_host::container::Container;
 use orc_swarm::served_routes::project_routes;
 use tokio::time::{Instant, sleep};
 
@@ -44,7 +45,7 @@ pub(super) async fn routes(
     faults.collect()
 }
 
-async fn running(context: &ProjectContext<'_>) -> Result<Running> {
+pub(super) async fn running(context: &ProjectContext<'_>) -> Result<Running> {
     context
         .view()
         .running(&context.target.observe(context).await?)
@@ -88,11 +89,20 @@ pub(crate) async fn wait(context: &ProjectContext<'_>, revision: &Revision) -> R
         else {
             return Err(Error::conflict(verdict.reason));
         };
-        let host = &*context.world.host;
-        let replica = task_containers::inspect(host, replica.clone()).await;
-        let diagnosis = Diagnosis::examine(host, &replica, context.world.now()).await;
-        return Err(Error::conflict(format!("{}\n{diagnosis}", verdict.reason)));
+        return Err(explain(context, &verdict.reason, replica).await);
     }
+}
+
+/// `reason`, with the state and the last log lines of `replica`.
+pub(super) async fn explain(
+    context: &ProjectContext<'_>,
+    reason: &str,
+    replica: &Container,
+) -> Error {
+    let host = &*context.world.host;
+    let replica = task_containers::inspect(host, replica.clone()).await;
+    let diagnosis = Diagnosis::examine(host, &replica, context.world.now()).await;
+    Error::conflict(format!("{reason}\n{diagnosis}"))
 }
 
 /// Whether the outcome of the latest revision may still change without a command.

@@ -50,6 +50,9 @@ async fn a_replica_is_judged_by_its_role_state_and_age() {
         // It has waited for its database.
         (Server, "restarted once", 4, Pending),
         (Server, "restarted once", 40, Settled),
+        (Server, "restarted often", 4, Failing),
+        (Server, "restarted often", 5, Settled),
+        (Server, "restarted often", 60, Proven),
     ] {
         let (mut replica, since) = (created.clone(), Time::EPOCH);
         let exit = |code| Exit {
@@ -82,9 +85,9 @@ async fn a_replica_is_judged_by_its_role_state_and_age() {
                 (replica.state, replica.spec.restart) =
                     (State::Restarting { exit: exit(1) }, RestartPolicy::Always);
             }
-            "restarted once" => {
+            "restarted once" | "restarted often" => {
                 replica.details.restarts = Some(Restarts {
-                    count: 1,
+                    count: if state.ends_with("once") { 1 } else { 8 },
                     exit_code: 1,
                     oom_killed: false,
                     run_time: Duration::ZERO,
