@@ -368,6 +368,8 @@ fn images_are_pinned_pushed_and_the_project_published() {
         !text.stderr.contains("PORT"),
         "an uninterpolated variable should not be reported: {text}"
     );
+    let declined = format!("echo n | script -qec 'orc compose publish {name}' /dev/null");
+    assert_eq!(lab.sh(&project, &declined).code, 1);
     lab.sh(
         &project,
         &format!("echo y | orc compose publish {name} | grep @sha256:"),

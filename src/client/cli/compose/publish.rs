@@ -13,7 +13,7 @@ use orc_compose::output::publish::publication;
 use orc_deploy::images::pin::resolve_digests;
 use orc_deploy::images::publish;
 use orc_deploy::images::transfer::{images_to_push, push};
-use orc_terminal::{escape, out, prompt, terminal};
+use orc_terminal::{escape, out, prompt};
 
 use crate::project::ProjectFlags;
 use crate::session::Session;
@@ -81,9 +81,7 @@ impl Publish {
         let images: Vec<String> = images_to_push(&project, &project.select(&[])?)
             .into_keys()
             .collect();
-        if !self.confirm(&unpinned.disclosures).await? {
-            return Ok(OK);
-        }
+        self.confirm(&unpinned.disclosures).await?;
         if flags.run_options().prints_steps() {
             let push = |image: &String| out::line(&format!("push {image}"));
             images.iter().for_each(push);
@@ -117,10 +115,10 @@ impl Publish {
         Ok(OK)
     }
 
-    /// Prompts if there is sensitive content. A script that does not confirm gets an error.
-    async fn confirm(&self, warnings: &[String]) -> Result<bool> {
+    /// Prompts if there is sensitive content. Fails unless the user confirms.
+    async fn confirm(&self, warnings: &[String]) -> Result<()> {
         if warnings.is_empty() || self.yes {
-            return Ok(true);
+            return Ok(());
         }
         let list: String = warnings
             .iter()
@@ -130,12 +128,11 @@ impl Publish {
             "Anyone with read access to {} will see:{list}",
             self.repository
         );
-        let is_confirmed = prompt::confirm_async(warning).await?;
-        if !is_confirmed && !terminal::stdin_is_terminal() {
+        if !prompt::confirm_async(warning).await? {
             return Err(Error::denied(
                 "nothing was published: use `-y` to publish anyway, or remove this from the files",
             ));
         }
-        Ok(is_confirmed)
+        Ok(())
     }
 }

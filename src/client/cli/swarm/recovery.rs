@@ -137,7 +137,10 @@ impl Recover {
         print_quorum_report(&survivors);
         let question = "This will make this node the only manager of the cluster.";
         if !self.force && !prompt::confirm_async(question.to_owned()).await? {
-            return Ok(OK);
+            return Err(orc_base::Error::denied(
+                "not confirmed: nothing was changed; `--force` recovers without asking",
+            )
+            .into());
         }
         membership.recover(true).await?;
         out::line("Cluster recovered. This node is its only manager.");

@@ -15,6 +15,8 @@ fn recovers_from_last_manager() {
     assert!(error.contains("nothing to recover"), "{error}");
     cluster.host().orc_line("lab kill n2,n3").ok();
     cluster.kubectl("create configmap late").expect_failure();
+    let error = cluster.run_line("orc swarm recover").expect_failure();
+    assert!(error.contains("not confirmed"), "{error}");
     let output = cluster.run_line("orc swarm recover --force");
     assert!(output.stderr.contains("n2: not responding"), "{output}");
     output.ok();
