@@ -18,7 +18,8 @@ use crate::session::Session;
     orc compose history 3         show the Compose file and images of revision 3\n  \
     orc compose rollback 3        roll back to revision 3\n\n\
     Every deployment that changes something or fails is a revision. The last 20 good ones and 10 others\n\
-    are kept, even after `down`. Secrets are not saved.")]
+    are kept, even after `down`. For rollbacks, the daemon also stores the secrets of the latest revision\n\
+    and the last 5 good ones, until `down -v` or `--clear`. They are never shown.")]
 pub(crate) struct History {
     #[command(flatten)]
     format: FormatFlags,

@@ -61,6 +61,11 @@ impl Credentials {
             .ok_or_else(no_cluster_error)?;
         let objects = flags.open(session, &source).await?.objects;
         let mut all = credentials::list(&*objects, session.now()).await?;
+        let listed = Vec::from_iter(
+            all.iter()
+                .filter(|(_, state)| *state != State::Revoked)
+                .map(|(credential, _)| credential.id.clone()),
+        );
         let mut ids = match self {
             Self::Ls { quiet: true, .. } => return print(&all, &Format::parse_lenient("{{.ID}}")?),
             Self::Ls { format, .. } => return print(&all, &format.parse()?),
@@ -93,9 +98,12 @@ impl Credentials {
                     credentials::revoke(&*objects, credential, session.now()).await
                 }
             };
+            // `--user` also covers files from before 0.4.0, which may never have existed.
+            let is_shown =
+                listed.contains(id) || !matches!(self, Self::Revoke { user: Some(_), .. });
             results.push(
                 result
-                    .map(|()| id.clone())
+                    .map(|()| if is_shown { id.clone() } else { String::new() })
                     .context(|| format!("credential {id}")),
             );
         }

@@ -171,7 +171,9 @@ pub fn rewrite(snapshot: &mut Session, own: &Project) -> Result<()> {
         match mapping.place(item, &mut paths) {
             Ok(kind) => item.kind = kind,
             Err(reason) => {
-                out::warning(&format!("{} is not copied: {reason}", item.title()));
+                if let Some(title) = mapping.missed(item) {
+                    out::warning(&format!("{title} is not copied: {reason}"));
+                }
                 return false;
             }
         }
@@ -289,6 +291,18 @@ impl Mapping<'_> {
                     .filter_map(|mount| mount["target"].as_str())
                     .collect()
             }
+        }
+    }
+
+    /// What to call an item that is not copied. `None` for an anonymous volume of a service that the copy does not have.
+    fn missed(&self, item: &Item) -> Option<String> {
+        let mut services = members(&self.original.compose["services"]).map(|(name, _)| name);
+        let user = services.find_map(|name| Some((name, *self.targets(item, name).first()?)));
+        match user.filter(|_| self.source(item).is_none()) {
+            None => Some(item.title()),
+            Some((service, target)) => (self.own.services.contains_key(service)
+                || self.own.disabled.contains_key(service))
+            .then(|| format!("the anonymous volume of service {service} at {target}")),
         }
     }
 
