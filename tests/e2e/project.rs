@@ -205,6 +205,7 @@ macro_rules! transcripts {
 transcripts! {
     backup: host, cluster;
     environments: host;
+    protected_commands: host;
     standby: cluster;
     protection_settings: host;
     stored_backups: host;

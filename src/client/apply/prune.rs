@@ -23,17 +23,15 @@ pub fn object_key(manifest: &Manifest) -> ObjectKey {
     )
 }
 
-/// Deletes the objects that match `labels` and are not in `keep`, in reverse apply order. Returns their
-/// names.
-pub async fn prune(
+/// The objects that match `labels` and are not in `keep`, in reverse apply order.
+pub(crate) async fn unwanted(
     objects: &dyn Objects,
     mut scopes: Vec<Scope>,
     labels: &LabelSelector,
     keep: &BTreeSet<ObjectKey>,
-    dry_run: bool,
-) -> Result<Vec<String>, Status> {
+) -> Result<Vec<Target>, Status> {
     scopes.sort_by_key(|scope| std::cmp::Reverse(apply_order(scope.kind)));
-    let mut pruned = Vec::new();
+    let mut unwanted = Vec::new();
     for scope in &scopes {
         let options = ListOptions {
             labels: labels.clone(),
@@ -46,14 +44,12 @@ pub async fn prune(
                 target.namespace.clone(),
                 target.name.clone(),
             );
-            if keep.contains(&key) || object.is_being_deleted() {
-                continue;
+            if !keep.contains(&key) && !object.is_being_deleted() {
+                unwanted.push(target);
             }
-            remove(objects, &target, dry_run).await?;
-            pruned.push(display_name(scope.kind, &target.name));
         }
     }
-    Ok(pruned)
+    Ok(unwanted)
 }
 
 /// Deletes the objects that Marathon apps no longer generate, unless `manifests` define them. Returns their

@@ -15,8 +15,8 @@ use orc_kube::kinds::{KINDS, SECRET};
 use orc_kube::{LabelSelector, Object, ObjectKind, Objects, Target};
 use orc_notation::digest::Digest;
 
-use crate::manifest::Manifest;
-use crate::prune::{ObjectKey, object_key, prune, scopes};
+use crate::manifest::{Manifest, display_name};
+use crate::prune::{ObjectKey, object_key, remove, scopes, unwanted};
 use crate::send;
 
 const ID_LABEL: &str = "applyset.kubernetes.io/id";
@@ -70,13 +70,12 @@ impl ApplySet {
         self.write_parent(objects, &contents).await
     }
 
-    /// Deletes the members that are in none of the manifests, and returns their names.
-    pub async fn prune(
+    /// The members that are in none of the manifests.
+    pub async fn unwanted(
         &self,
         objects: &dyn Objects,
         manifests: &[Manifest],
-        dry_run: bool,
-    ) -> Result<Vec<String>> {
+    ) -> Result<Vec<Target>> {
         let contents = self.recorded_contents(objects).await?;
         let kinds = KINDS
             .iter()
@@ -90,7 +89,21 @@ impl ApplySet {
         let labels = LabelSelector::parse(&format!("{PART_OF_LABEL}={}", self.id))?;
         let keep: BTreeSet<ObjectKey> = manifests.iter().map(object_key).collect();
         let scopes = scopes(kinds, &namespaces);
-        let pruned = prune(objects, scopes, &labels, &keep, dry_run).await?;
+        Ok(unwanted(objects, scopes, &labels, &keep).await?)
+    }
+
+    /// Deletes the [unwanted](Self::unwanted) members, and returns their names.
+    pub async fn prune(
+        &self,
+        objects: &dyn Objects,
+        manifests: &[Manifest],
+        dry_run: bool,
+    ) -> Result<Vec<String>> {
+        let mut pruned = Vec::new();
+        for target in self.unwanted(objects, manifests).await? {
+            remove(objects, &target, dry_run).await?;
+            pruned.push(display_name(target.kind, &target.name));
+        }
         if !dry_run {
             self.write_parent(objects, &self.contents_of(manifests))
                 .await?;

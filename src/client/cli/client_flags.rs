@@ -17,6 +17,9 @@ pub struct ClientFlags {
     /// The name of that environment's project.
     #[arg(skip)]
     pub(crate) environment_project: Option<String>,
+    /// That environment has `protected: true` in its file.
+    #[arg(skip)]
+    pub(crate) is_protected: bool,
     /// `context` was set for that environment, not by the flag.
     #[arg(skip)]
     pub(crate) is_context_implied: bool,

@@ -68,6 +68,7 @@ pub(crate) fn apply(endpoint: &mut DaemonEndpoint, matches: &ArgMatches) -> Resu
     {
         selected.check_project_name("the command", Some(&stack))?;
     }
+    endpoint.client.is_protected = selected.environment.protected;
     endpoint.client.environment_project = Some(match selected.project_name {
         Some(project) => project,
         None => load::project_name(&options)?,

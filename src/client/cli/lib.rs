@@ -40,6 +40,7 @@ mod network_trace;
 mod networks;
 mod plugins;
 mod project;
+mod protection;
 mod routes;
 mod service;
 pub mod session;

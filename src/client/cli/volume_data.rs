@@ -8,11 +8,12 @@ use orc_base::{Context, Error, Name};
 use orc_commands::archive;
 use orc_commands::cluster::find_volume;
 use orc_commands::exit::{OK, Outcome};
-use orc_host::container::ContainerFilter;
+use orc_host::container::{Container, ContainerFilter, State};
 use orc_host::swarm::volumes::MoveEvent;
 use orc_host::volume::snapshot::Snapshots as _;
 use orc_terminal::{escape, out, terminal};
 
+use crate::protection::ProtectionFlags;
 use crate::session::Session;
 
 /// Write a volume's contents to a tar archive
@@ -56,24 +57,29 @@ impl Export {
             volumes: vec![name.to_owned()],
             ..ContainerFilter::default()
         };
-        let mut is_in_use = !session
-            .host()
-            .await?
-            .list_containers(&filter)
-            .await?
-            .is_empty();
+        let users = session.host().await?.list_containers(&filter).await?;
         let (node, copy) = find_volume(&*membership, name, self.volume.node.as_deref())
             .await?
             .unwrap_or_default();
-        is_in_use |= copy.is_some_and(|copy| !copy.services.is_empty());
+        let services = copy.map(|copy| copy.services).unwrap_or_default();
         let mut snapshot = None;
-        if is_in_use {
+        if !users.is_empty() || !services.is_empty() {
             let taken = session
                 .client()
                 .await?
                 .export_volume_snapshot(&node, name)
                 .await;
-            snapshot = taken.inspect_err(|error| out::warning(&format!("volume {name} is in use, and is exported without a snapshot ({error}): stop its containers for a consistent backup"))).ok();
+            let writers = writers(name, &users, services);
+            if let Err(error) = &taken
+                && !writers.is_empty()
+            {
+                return Err(Error::conflict(format!(
+                    "export volume {name}: {error}; without a snapshot the archive could be inconsistent: stop {} first",
+                    writers.join(", ")
+                ))
+                .into());
+            }
+            snapshot = taken.ok();
         }
         let tar = match snapshot {
             Some(tar) => tar,
@@ -86,6 +92,19 @@ impl Export {
     }
 }
 
+/// What can change the volume now. The cluster does not tell whether its `services` only read.
+fn writers(volume: &str, users: &[Container], services: Vec<String>) -> Vec<String> {
+    if !services.is_empty() {
+        return Vec::from_iter(services.into_iter().map(|name| format!("service {name}")));
+    }
+    let writers = users.iter().filter(|user| {
+        let mut written = user.mounts.iter().filter(|mount| !mount.read_only);
+        !matches!(user.state, State::Paused { .. })
+            && written.any(|mount| mount.name.as_deref() == Some(volume))
+    });
+    Vec::from_iter(writers.map(|user| format!("container {}", user.name)))
+}
+
 /// Restore a volume from a tar archive, creating it if needed
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -95,6 +114,8 @@ pub(crate) struct Import {
     /// Replace the contents of a volume that is not empty
     #[arg(short, long)]
     force: bool,
+    #[command(flatten)]
+    protection: ProtectionFlags,
     #[command(flatten)]
     volume: VolumeFlags,
     /// Archive to import, optionally compressed [default: standard input]
@@ -109,6 +130,10 @@ impl Import {
                 Error::invalid("no archive specified: pass a file, or redirect the input").into(),
             );
         }
+        let replaced = self.force.then(|| self.volume.name.to_string());
+        self.protection
+            .confirm_volumes(session, "replaces the contents of", replaced)
+            .await?;
         let tar = archive::read(self.file.as_deref().unwrap_or(Path::new("-"))).await?;
         let (name, membership) = (self.volume.name.as_str(), session.membership().await?);
         let imported = match find_volume(&*membership, name, self.volume.node.as_deref()).await? {

@@ -8,6 +8,7 @@ use orc_host::ingress::settings::PositiveDuration;
 use orc_host::swarm::standby::{StandbyRequest, StandbySettings};
 use orc_terminal::{out, prompt, terminal};
 
+use crate::protection::ProtectionFlags;
 use crate::session::Session;
 use crate::volume_data::Move;
 
@@ -32,6 +33,8 @@ pub(crate) struct Standby {
     /// Maximum time to freeze containers for a snapshot
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     freeze_timeout: PositiveDuration,
+    #[command(flatten)]
+    protection: ProtectionFlags,
     /// Volume name
     #[arg(value_name = "VOLUME")]
     name: Name,
@@ -45,8 +48,13 @@ impl Standby {
             failover_after,
             failover_max_age,
             freeze_timeout,
+            protection,
             name,
         } = self;
+        let dropped = (copies == 0).then(|| name.to_string());
+        protection
+            .confirm_volumes(session, "deletes the standby copies of", dropped)
+            .await?;
         let settings = StandbySettings {
             copies,
             interval: interval.0,
@@ -79,9 +87,11 @@ pub(crate) struct Failover {
     /// Use the copy on this node [default: the newest copy]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// Do not prompt for confirmation
-    #[arg(short, long, alias = "yes", short_alias = 'y')]
+    /// Do not prompt for confirmation, except in a protected environment
+    #[arg(short, long)]
     force: bool,
+    #[command(flatten)]
+    protection: ProtectionFlags,
     /// Only show how much would be lost
     #[arg(long)]
     dry_run: bool,
@@ -109,15 +119,19 @@ impl Failover {
             out::line(&summary);
             return Ok(OK);
         }
-        if plan.at_most_one.is_some() && !self.force && !terminal::stdin_is_terminal() {
+        let force = self.force || self.protection.yes;
+        if plan.at_most_one.is_some() && !force && !terminal::stdin_is_terminal() {
             return Err(Error::conflict(format!("{summary} Then use `--force`.")).into());
         }
-        if self.force || plan.loses_after.is_none() || !terminal::stdin_is_terminal() {
+        if force || plan.loses_after.is_none() || !terminal::stdin_is_terminal() {
             out::note(&summary);
         } else if !prompt::confirm_async(summary).await? {
             return Err(Error::invalid("the failover was cancelled").into());
         }
         if plan.loses_after.is_some() {
+            self.protection
+                .confirm_volumes(session, "loses the latest writes to", plan.volumes)
+                .await?;
             plan = cluster.fail_over(name, Some(&plan.to), true).await?;
         }
         // The node may have returned meanwhile.

@@ -16,6 +16,7 @@ use orc_terminal::views::describe;
 
 use crate::batch::for_each;
 use crate::format_flags::{FormatFlags, Listing};
+use crate::protection::ProtectionFlags;
 use crate::session::Session;
 use crate::system::prune;
 use crate::{inspect, volume_data, volume_standby};
@@ -277,6 +278,8 @@ pub(crate) struct Remove {
     /// Remove this node's standby copies of the volumes instead
     #[arg(long, conflicts_with = "cluster")]
     standby: bool,
+    #[command(flatten)]
+    protection: ProtectionFlags,
     /// Volume names
     #[arg(required = true, value_name = "VOLUME")]
     names: Vec<String>,
@@ -284,6 +287,14 @@ pub(crate) struct Remove {
 
 impl Remove {
     async fn run(self, session: &Session) -> Outcome {
+        let verb = if self.standby {
+            "deletes this node's standby copy of"
+        } else {
+            "deletes"
+        };
+        self.protection
+            .confirm_volumes(session, verb, self.names.clone())
+            .await?;
         let (host, force) = (&session.host().await?, self.force);
         let cluster = if self.cluster {
             Some(session.membership().await?.volumes().await?)

@@ -42,6 +42,7 @@ use std::sync::Arc;
 use orc_base::{Error, Result};
 
 use crate::load::assemble::{FileSet, assemble};
+pub use crate::load::discover::normalize_name;
 use crate::load::discover::{DiscoveryOptions, ProjectLocation};
 use crate::load::effective::effective;
 use crate::load::environments::{Definitions, Selected};

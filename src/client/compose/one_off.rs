@@ -64,6 +64,17 @@ pub struct RunOptions {
     pub build: BuildPolicy,
 }
 
+impl RunOptions {
+    /// The services that running `service` involves.
+    pub fn scope(&self, service: &str) -> Up {
+        Up {
+            services: vec![service.to_owned()],
+            no_deps: self.no_deps,
+            ..Up::default()
+        }
+    }
+}
+
 /// The work of `run`: execute `plan`, then create, attach to and start the container.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OneOff {

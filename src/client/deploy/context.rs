@@ -66,6 +66,11 @@ impl ProjectContext<'_> {
         }
     }
 
+    #[must_use]
+    pub fn with_yes(self, yes: bool) -> Self {
+        Self { yes, ..self }
+    }
+
     /// Its requests keep the project's lock, once one has taken it, until it and its clones are dropped.
     #[must_use]
     pub fn keeping_lock(&self) -> Self {

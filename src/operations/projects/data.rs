@@ -3,6 +3,7 @@
 //! [`survey`] reads, `decide` finds what a change would do to the data, and [`policy`] says what follows.
 
 mod decide;
+pub(crate) mod docker;
 pub(crate) mod inventory;
 pub(crate) mod journal;
 pub(crate) mod outdated;

@@ -10,7 +10,7 @@ use orc_compose::stack::release::plan_job;
 use orc_compose::state::observe::Observed;
 
 use crate::context::ProjectContext;
-use crate::data::journal;
+use crate::data::{docker, journal};
 use crate::protection::environment;
 use crate::release::replay::{self, Replayed};
 use crate::release::revision::check_member;
@@ -70,13 +70,12 @@ pub(crate) async fn create(
         .as_ref()
         .map_or_else(|| context.clone(), |replayed| replayed.context(context));
     check_member(context, &record::read_or_empty(context).await?)?;
-    let up = Up {
-        services: vec![service.clone()],
-        no_deps: options.no_deps,
-        ..Up::default()
-    };
+    let up = options.scope(&service);
     if replayed.is_none() {
         environment::confirm_release(context, &up).await?;
+        if context.options.has_dockerd {
+            docker::check(context, &up, &context.observe().await?).await?;
+        }
     }
     context.run_providers(&up, "run").await?;
     let job = Job {

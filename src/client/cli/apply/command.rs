@@ -20,6 +20,7 @@ use orc_terminal::{error, out};
 use serde_json::json;
 
 use crate::kube::flags::ClusterFlags;
+use crate::protection::{ProtectionFlags, data_of};
 use crate::session::Session;
 
 /// Dry-run modes.
@@ -91,6 +92,8 @@ pub(crate) struct Apply {
     // Accepted for kubectl compatibility; orc always uses server-side apply.
     #[arg(long, hide = true)]
     server_side: bool,
+    #[command(flatten)]
+    protection: ProtectionFlags,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
@@ -202,6 +205,13 @@ impl Apply {
         }
         let dry_run = self.dry_run == DryRun::Server;
         if let Some(set) = set.as_ref().filter(|_| !dry_run) {
+            if self.prune {
+                let unwanted = set.unwanted(&*cluster.objects, &manifests).await?;
+                let data = data_of(&*cluster.objects, &unwanted).await?;
+                self.protection
+                    .confirm_in_cluster(session, &self.cluster, "deletes", &data)
+                    .await?;
+            }
             set.begin(&*cluster.objects, &manifests).await?;
         }
         let applied = self.send(&cluster, &manifests, dry_run).await;

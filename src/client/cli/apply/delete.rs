@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use orc_apply::deletion::wait_until_deleted;
+use orc_apply::manifest::Manifest;
 use orc_apply::prune;
 use orc_base::{Error, units};
 use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
@@ -11,6 +12,7 @@ use orc_terminal::{error, out};
 
 use crate::apply::command::FileFlags;
 use crate::kube::flags::ClusterFlags;
+use crate::protection::{ProtectionFlags, data_of};
 use crate::session::Session;
 
 /// Delete the Kubernetes objects defined in manifests
@@ -28,6 +30,8 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = units::parse_duration)]
     timeout: Duration,
     #[command(flatten)]
+    protection: ProtectionFlags,
+    #[command(flatten)]
     cluster: ClusterFlags,
 }
 
@@ -44,6 +48,11 @@ impl Delete {
             .read(session, &self.cluster, &cluster.namespace)
             .await?;
         manifests.reverse();
+        let targets = Vec::from_iter(manifests.iter().map(Manifest::target));
+        let data = data_of(&*cluster.objects, &targets).await?;
+        self.protection
+            .confirm_in_cluster(session, &self.cluster, "deletes", &data)
+            .await?;
         let mut code = OK;
         for manifest in &manifests {
             let title = manifest.display_name();

@@ -10,6 +10,7 @@ use orc_compose::record;
 use orc_deploy::backup::series;
 use orc_deploy::connection::Connection as _;
 use orc_deploy::options::environment;
+use orc_deploy::protection::data::Data;
 use orc_deploy::protection::environment::{ask, confirm, confirm_replacement};
 use orc_deploy::protection::settings;
 use orc_deploy::select;
@@ -17,6 +18,7 @@ use orc_host::backup::{Backup, Keep, Location, Policy, Repository, Scope};
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
 
 use crate::project::ProjectFlags;
+use crate::protection;
 use crate::session::Session;
 
 #[derive(Debug, Args)]
@@ -140,6 +142,21 @@ impl Selection {
         else {
             return Ok(());
         };
+        // A namespace has no file that could protect it.
+        if subject.starts_with(&prefixes[1])
+            && !self.flags.yes
+            && let Some(protected) = protection::selected(session).await?
+        {
+            let verb = match effect {
+                Effect::DeletesBackups => "deletes backups of",
+                Effect::ReplacesData => "replaces the data of",
+            };
+            let namespace = Data::Object {
+                title: format!("namespace {name}"),
+                namespace: Some(name.to_owned()),
+            };
+            return protected.ask(verb, &[namespace]).await;
+        }
         let mut project = self
             .project
             .clone()

@@ -1,7 +1,9 @@
 //! Container lifecycle commands: `stop`, `restart`, `kill`, `pause`, `unpause`, `rm`, `rename` and `wait`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
-use orc_base::{Error, Kind};
+use orc_base::{Error, Kind, Result};
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::job::request::Change;
 use orc_compose::plan;
@@ -11,6 +13,7 @@ use orc_notation::flags::time;
 
 use crate::container::selection::{Found, Order};
 use crate::container::targets::Targets;
+use crate::protection::ProtectionFlags;
 use crate::session::Session;
 
 const STOP_SIGNAL: &str = "set `stop_signal` in the Compose file";
@@ -154,6 +157,8 @@ pub(crate) struct Rm {
     #[arg(short, long)]
     volumes: bool,
     #[command(flatten)]
+    protection: ProtectionFlags,
+    #[command(flatten)]
     targets: Targets,
 }
 
@@ -187,6 +192,13 @@ impl Rm {
             ))
             .into());
         }
+        if self.volumes && self.protection.may_ask(session) {
+            let volumes = anonymous_volumes(session, &selection.found).await?;
+            self.protection
+                .confirm_volumes(session, "deletes", volumes)
+                .await?;
+        }
+        selection.yes = self.protection.yes;
         let remove = |services| plan::Remove {
             services,
             stop: self.force,
@@ -209,6 +221,20 @@ impl Rm {
             })
             .await
     }
+}
+
+/// Omits those of services on the cluster, whose removal is a job of their project.
+async fn anonymous_volumes(session: &Session, found: &[Result<Found>]) -> Result<Vec<String>> {
+    let containers = found.iter().flatten();
+    let containers = containers.filter(|found| found.cluster_service.is_none());
+    let mounts = containers.flat_map(|found| &found.container.mounts);
+    let mounted = BTreeSet::from_iter(mounts.filter_map(|mount| mount.name.as_ref()));
+    if mounted.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut volumes = session.host().await?.list_volumes().await?;
+    volumes.retain(|volume| volume.anonymous && mounted.contains(&volume.name));
+    Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }
 
 /// Rename a container

@@ -64,6 +64,8 @@ pub(crate) struct Selection<'a> {
     pub(super) found: Vec<Result<Found>>,
     /// The replicas on the cluster need no further action.
     is_cluster_changed: bool,
+    /// Confirms the questions of a change on the cluster.
+    pub(super) yes: bool,
 }
 
 impl<'a> Selection<'a> {
@@ -77,6 +79,7 @@ impl<'a> Selection<'a> {
             flags,
             found,
             is_cluster_changed: false,
+            yes: false,
         }
     }
 
@@ -130,7 +133,7 @@ impl<'a> Selection<'a> {
         let (project, _) = out::collect_notes(async { self.flags.load_existing(&services) }).await;
         let project = project?;
         let context = self.flags.open_for_change(self.session, &project).await?;
-        context.submit(change(services)).await?;
+        context.with_yes(self.yes).submit(change(services)).await?;
         self.is_cluster_changed = true;
         Ok(())
     }

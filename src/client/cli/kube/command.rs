@@ -12,7 +12,8 @@ use crate::session::Session;
 /// Run kubectl against the cluster, or export its kubeconfig
 #[derive(Debug, Args)]
 #[command(
-    subcommand_required = true,
+    subcommand_negates_reqs = true,
+    override_usage = "orc kube [OPTIONS] <KUBECTL>...\n       orc kube [OPTIONS] <COMMAND>",
     arg_required_else_help = true,
     disable_help_subcommand = true,
     after_help = "Examples:\n  \
@@ -23,7 +24,10 @@ pub(crate) struct Kube {
     #[command(flatten)]
     cluster: ClusterFlags,
     #[command(subcommand)]
-    command: KubeCommand,
+    command: Option<KubeCommand>,
+    /// Any other kubectl command; with --yes, a protected environment does not ask before deleting data
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    kubectl: Vec<OsString>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -34,15 +38,15 @@ enum KubeCommand {
     /// List and revoke the credentials that `config --for` has issued
     #[command(subcommand)]
     Credential(credential::Credentials),
-    /// Any other kubectl command
-    #[command(external_subcommand)]
-    Kubectl(Vec<OsString>),
 }
 
 impl Kube {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let flags = &self.cluster;
-        match self.command {
+        let Some(command) = self.command else {
+            return kubectl::run(session, flags, &self.kubectl).await;
+        };
+        match command {
             KubeCommand::Config(config) if config.is_builtin() => {
                 or_interrupted(config.run(session, flags)).await
             }
@@ -52,7 +56,6 @@ impl Kube {
 KubeCommand::Clone(_) if flags.kubeconfig.is_some() || flags.context.is_some() => Err(orc_base::Error::invalid("`clone` needs a manager's daemon, not a kubeconfig: use `orc --context NAME kube clone`").into()),
 KubeCommand::Clone(clone) => clone.run(session).await,
             KubeCommand::Credential(command) => or_interrupted(command.run(session, flags)).await,
-            KubeCommand::Kubectl(args) => kubectl::run(session, flags, &args).await,
         }
     }
 }

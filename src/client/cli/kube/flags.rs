@@ -97,6 +97,12 @@ impl ClusterFlags {
         }
     }
 
+    /// Whether `source` leads to the cluster of the session's daemon.
+    pub(crate) fn is_daemons(&self, session: &Session, source: &LoadedConfig) -> bool {
+        source.is_local
+            || self.kubeconfig.is_none() && session.endpoint.client.kubeconfig().is_some()
+    }
+
     pub(super) async fn open(&self, session: &Session, source: &LoadedConfig) -> Result<Cluster> {
         let access = kubeconfig::access(&source.config, self.context.as_deref())?;
         if !source.is_local && self.kubeconfig.is_none() && session.endpoint.kubeconfig().is_none()

@@ -3,5 +3,6 @@
 pub(crate) mod command;
 mod config;
 pub(crate) mod credential;
+mod deletion;
 pub(crate) mod flags;
 mod kubectl;

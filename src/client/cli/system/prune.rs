@@ -4,14 +4,16 @@
 //! and the Docker-compatible output.
 
 use clap::Args;
-use orc_base::{Error, Result, units};
+use orc_base::{Error, Kind, Result, units};
 use orc_commands::exit::{OK, Outcome};
 use orc_commands::{prune, settings};
 use orc_host::storage::CachePrune;
-use orc_host::storage::unused::{PruneKind, PruneRequest};
+use orc_host::storage::prune::{unused_containers, unused_volumes};
+use orc_host::storage::unused::{PruneFilter, PruneKind, PruneRequest};
 use orc_notation::flags::filter;
 use orc_terminal::{out, prompt};
 
+use crate::protection::ProtectionFlags;
 use crate::session::Session;
 
 /// Flags shared by the `prune` commands.
@@ -65,13 +67,34 @@ impl PruneFlags {
     /// Prunes after confirmation, which `--force` skips. `objects` describes them in the prompt.
     async fn prune(&self, session: &Session, request: &PruneRequest, objects: &str) -> Outcome {
         if self.force || prompt::confirm(&format!("This will remove all {objects}."))? {
-            let bytes = prune::objects(&*session.host().await?, request).await?;
-            if request.kind != PruneKind::Networks {
-                print_reclaimed(bytes);
-            }
+            remove(session, request).await?;
         }
         Ok(OK)
     }
+}
+
+async fn remove(session: &Session, request: &PruneRequest) -> Result<()> {
+    let bytes = prune::objects(&*session.host().await?, request).await?;
+    if request.kind != PruneKind::Networks {
+        print_reclaimed(bytes);
+    }
+    Ok(())
+}
+
+/// Asks if a prune would remove volumes of a protected environment, once the containers `removed` are gone.
+async fn confirm_volumes(
+    session: &Session,
+    protection: ProtectionFlags,
+    named: bool,
+    filter: &PruneFilter,
+    removed: &[String],
+) -> Result<()> {
+    if !protection.may_ask(session) {
+        return Ok(());
+    }
+    let volumes = unused_volumes(&*session.host().await?, named, filter, removed).await?;
+    let names = volumes.into_iter().map(|volume| volume.name);
+    protection.confirm_volumes(session, "deletes", names).await
 }
 
 /// Remove all stopped containers
@@ -113,6 +136,8 @@ pub(crate) struct VolumePrune {
     all: bool,
     #[command(flatten)]
     flags: PruneFlags,
+    #[command(flatten)]
+    protection: ProtectionFlags,
 }
 
 impl VolumePrune {
@@ -120,8 +145,13 @@ impl VolumePrune {
         let kind = PruneKind::Volumes { named: self.all };
         let request = self.flags.request(kind, session)?;
         let qualifier = if self.all { "" } else { "anonymous " };
-        let objects = format!("{qualifier}volumes not used by at least one container");
-        self.flags.prune(session, &request, &objects).await
+        let warning =
+            format!("This will remove all {qualifier}volumes not used by at least one container.");
+        if self.flags.force || self.protection.yes || prompt::confirm(&warning)? {
+            confirm_volumes(session, self.protection, self.all, &request.filter, &[]).await?;
+            remove(session, &request).await?;
+        }
+        Ok(OK)
     }
 }
 
@@ -202,6 +232,8 @@ pub(crate) struct SystemPrune {
     volumes: bool,
     #[command(flatten)]
     flags: PruneFlags,
+    #[command(flatten)]
+    protection: ProtectionFlags,
 }
 
 impl SystemPrune {
@@ -213,9 +245,24 @@ impl SystemPrune {
                 Error::invalid("the \"until\" filter is not supported with \"--volumes\"").into(),
             );
         }
-        if self.flags.force || prompt::confirm(&self.warning())? {
+        if self.flags.force || self.protection.yes || prompt::confirm(&self.warning())? {
             let (host, now) = (session.host().await?, session.now());
-            print_reclaimed(prune::system(&*host, &filter, self.all, self.volumes, now).await?);
+            let checked = async {
+                if !self.volumes || !self.protection.may_ask(session) {
+                    return Ok(());
+                }
+                let removed = unused_containers(&*host, &filter).await?;
+                confirm_volumes(session, self.protection, false, &filter, &removed).await
+            };
+            let checked = match checked.await {
+                Err(error) if error.kind() != Kind::Unavailable => return Err(error.into()),
+                // A manager that has halted on a full disk must still free the rest.
+                checked => checked,
+            };
+            let volumes = self.volumes && checked.is_ok();
+            let bytes = prune::system(&*host, &filter, self.all, volumes, now).await?;
+            checked?;
+            print_reclaimed(bytes);
         }
         Ok(OK)
     }

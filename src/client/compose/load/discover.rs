@@ -475,7 +475,8 @@ fn written_name(
     }
 }
 
-fn normalize_name(name: &str) -> String {
+/// The project name that a directory of this name stands for.
+pub fn normalize_name(name: &str) -> String {
     let name: String = name
         .to_lowercase()
         .chars()

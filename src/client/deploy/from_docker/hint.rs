@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use orc_base::{Error, Result, os};
 use orc_commands::remote::dockerd;
+use orc_compose::load::normalize_name;
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::Up;
@@ -25,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Found {
     /// What Docker has for the volumes which `up` would create.
     data: BTreeSet<String>,
+    /// Some of that is a volume which is surely the project's, and for which orc has none.
+    has_volume: bool,
     /// Docker's name for the project, if that is another.
     name: Option<String>,
     /// The same service in Docker, and the directory that both would write to.
@@ -66,15 +69,28 @@ pub(crate) async fn check(context: &ProjectContext<'_>, up: &Up) -> Result<()> {
     let found = find(context, up).await;
 
     found.check_writer()?;
+    check_data(context, &found)
+}
+
+/// Fails for a volume, and warns of what only may be the project's data.
+pub(crate) fn check_data(context: &ProjectContext<'_>, found: &Found) -> Result<()> {
     if let Some(data) = found.data() {
         let advice = if found.has_own_data {
             "if you need that, copy it with `orc volume import`".to_owned()
+        } else if found.has_volume {
+            format!("move that to orc with `{}`", found.command())
         } else {
             format!(
-                "to take that over, delete orc's data with `orc down --volumes`, and run `{}`",
+                "to move that to orc, delete orc's data with `orc down --volumes`, and run `{}`",
                 found.command()
             )
         };
+        if found.has_volume {
+            return Err(Error::conflict(format!(
+                "project {} would start with empty volumes, although Docker has data for it ({data}): {advice}, or start without it with `orc up --allow-empty-volumes`",
+                context.project.name
+            )));
+        }
         out::warning(&format!(
             "project {} starts with empty volumes, although Docker has data for it ({data}): {advice}",
             context.project.name
@@ -99,6 +115,11 @@ fn directories<'p>(project: &'p Project, service: &'p Service) -> impl Iterator<
             && is_data_path(path)
             && !project.working_dir.starts_with(path)
     })
+}
+
+fn has_default_name(project: &Project) -> bool {
+    let directory = project.working_dir.file_name().unwrap_or_default();
+    normalize_name(&directory.to_string_lossy()) == project.name
 }
 
 async fn left_in_docker(context: &ProjectContext<'_>, up: &Up) -> Result<Found> {
@@ -196,7 +217,7 @@ async fn left_in_docker(context: &ProjectContext<'_>, up: &Up) -> Result<Found> 
             }
         }
     }
-    let volumes = docker.volumes().await?;
+    let mut volumes = docker.volumes().await?;
     for (service, path) in written {
         for twin in labelled(labels::SERVICE, service).await? {
             let mut mounts = twin
@@ -221,11 +242,11 @@ async fn left_in_docker(context: &ProjectContext<'_>, up: &Up) -> Result<Found> 
             }
         }
     }
+    // Whoever chooses another name than Docker's may want a second project.
+    let is_same = found.name.is_none() || has_default_name(project);
     // A takeover keeps the names of volumes.
+    volumes.retain(|volume| volume.owns_data() && !own.contains(&volume.name));
     for volume in volumes {
-        if !volume.owns_data() || own.contains(&volume.name) {
-            continue;
-        }
         let source = Source::Volume(volume.name.clone());
         let user = containers
             .iter()
@@ -234,8 +255,11 @@ async fn left_in_docker(context: &ProjectContext<'_>, up: &Up) -> Result<Found> 
         if volume.anonymous {
             let service = service.filter(|name| with_anonymous.contains(name));
             let text = service.map(|name| format!("anonymous volumes of service {name}"));
+            // orc's own have other names.
+            found.has_volume |= is_same && text.is_some() && !found.has_own_data;
             found.data.extend(text);
         } else if named.contains(&volume.name) || found.name.is_some() && user.is_some() {
+            found.has_volume |= is_same || named.contains(&volume.name);
             found.data.insert(format!("volume {}", volume.name));
         }
     }

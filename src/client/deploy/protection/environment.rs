@@ -35,6 +35,14 @@ pub async fn ask(text: &str) -> Result<()> {
     }
 }
 
+/// Like [`ask`]. `effect` continues "this command".
+pub(crate) async fn ask_protected(project: &str, environment: &str, effect: &str) -> Result<()> {
+    ask(&format!(
+        "project {project} is the protected environment {environment}, and this command {effect}"
+    ))
+    .await
+}
+
 /// Fails if `--env-name` leads to the project of another environment, which is protected.
 pub async fn check_selected(context: &ProjectContext<'_>) -> Result<()> {
     let Some(own) = &context.project.selected else {
@@ -67,11 +75,6 @@ pub async fn confirm_replacement(
 }
 
 async fn ask_daemon(context: &ProjectContext<'_>, query: Query, yes: bool) -> Result<()> {
-    ProjectContext {
-        yes,
-        ..context.clone()
-    }
-    .submit(Change::Query(query))
-    .await
-    .map(drop)
+    let context = context.clone().with_yes(yes);
+    context.submit(Change::Query(query)).await.map(drop)
 }

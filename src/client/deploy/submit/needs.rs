@@ -180,11 +180,17 @@ impl<'a> Supplier<'a> {
             Need::Cluster => {
                 connect::ensure_cluster(&*context.connection.membership().await?).await?;
             }
-            Need::DockerCheck => {
-                if let Change::Apply(up, _) = &request.change {
-                    hint::check(context, up).await?;
+            Need::DockerCheck => match &request.change {
+                Change::Apply(up, _) => hint::check(context, up).await?,
+                // It may share a directory with a running container, as with those of its own service.
+                Change::Run {
+                    service, options, ..
+                } => {
+                    let found = hint::find(context, &options.scope(service)).await;
+                    hint::check_data(context, &found)?;
                 }
-            }
+                _ => {}
+            },
         }
         Ok(())
     }
@@ -304,8 +310,7 @@ pub async fn run_client_steps(
 async fn ask(consent: &Consent) -> Result<bool> {
     match consent {
         Consent::Protected { project, environment, effect } => {
-            let text = format!("project {project} is the protected environment {environment}, and this command {effect}");
-            environment::ask(&text).await.map(|()| true)
+            environment::ask_protected(project, environment, effect).await.map(|()| true)
         }
         Consent::RecreateVolume(_) if !terminal::stdin_is_terminal() => Ok(false),
         Consent::RecreateVolume(name) => {

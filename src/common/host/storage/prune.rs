@@ -13,18 +13,22 @@ use crate::image::{Image, Removal};
 use crate::storage::in_use::{InUse, ReferenceKind, References};
 use crate::storage::unused::{PruneFilter, PruneKind, PruneReport, PruneRequest};
 use crate::storage::{DiskUsage, UsageQuery};
+use crate::volume::Volume;
 
 /// Determines which images and volumes are in use. On a worker, this sends a request to a manager.
 pub async fn in_use<H: Host + ?Sized>(host: &H) -> Result<InUse> {
     let references = resolved_references(host).await;
-    in_use_with_references(host, references).await
+    in_use_without(host, references, &[]).await
 }
 
-async fn in_use_with_references<H: Host + ?Sized>(
+/// Ignores the containers with the IDs `removed`.
+async fn in_use_without<H: Host + ?Sized>(
     host: &H,
     references: Result<References>,
+    removed: &[String],
 ) -> Result<InUse> {
-    let containers = host.list_containers(&ContainerFilter::everything()).await?;
+    let mut containers = host.list_containers(&ContainerFilter::everything()).await?;
+    containers.retain(|container| !removed.contains(&container.id));
     Ok(InUse::new(&containers, references))
 }
 
@@ -56,18 +60,26 @@ pub async fn prune<H: Host + ?Sized>(host: &H, prune: &PruneRequest) -> Result<P
     }
 }
 
-async fn prune_containers<H: Host + ?Sized>(host: &H, filter: &PruneFilter) -> Result<PruneReport> {
+/// The IDs of the containers that a prune would remove.
+pub async fn unused_containers<H: Host + ?Sized>(
+    host: &H,
+    filter: &PruneFilter,
+) -> Result<Vec<String>> {
     let all = host.list_containers(&ContainerFilter::everything()).await?;
     let references = host.references(ReferenceKind::Containers).await;
     let used = InUse::new(&all, references).require_known("containers")?;
-    let candidates: Vec<String> = all
+    Ok(all
         .into_iter()
         .filter(|container| {
             !used.has_container(container)
                 && filter.matches(Some(container.created), &container.labels)
         })
         .map(|container| container.id)
-        .collect();
+        .collect())
+}
+
+async fn prune_containers<H: Host + ?Sized>(host: &H, filter: &PruneFilter) -> Result<PruneReport> {
+    let candidates = unused_containers(host, filter).await?;
     if candidates.is_empty() {
         return Ok(PruneReport::default());
     }
@@ -98,7 +110,7 @@ async fn prune_containers<H: Host + ?Sized>(host: &H, filter: &PruneFilter) -> R
 
 async fn prune_networks<H: Host + ?Sized>(host: &H, filter: &PruneFilter) -> Result<PruneReport> {
     let all = host.list_networks().await?;
-    let used = in_use_with_references(host, Ok(References::default())).await?;
+    let used = in_use_without(host, Ok(References::default()), &[]).await?;
     let mut pruned = PruneReport::default();
     for network in all {
         let name = network.spec.name.clone();
@@ -111,23 +123,35 @@ async fn prune_networks<H: Host + ?Sized>(host: &H, filter: &PruneFilter) -> Res
     Ok(pruned)
 }
 
-async fn prune_volumes<H: Host + ?Sized>(
+/// The volumes that a prune may remove, once the containers with the IDs `removed` are gone.
+pub async fn unused_volumes<H: Host + ?Sized>(
     host: &H,
     named: bool,
     filter: &PruneFilter,
-) -> Result<PruneReport> {
+    removed: &[String],
+) -> Result<Vec<Volume>> {
     let mut candidates = host.list_known_volumes().await?;
-    let used = in_use_with_references(host, Ok(References::default())).await?;
+    let used = in_use_without(host, Ok(References::default()), removed).await?;
     candidates.retain(|volume| {
         (named || volume.anonymous)
             && volume.owns_data()
             && !used.has_volume(volume)
             && filter.matches(Some(volume.created), &volume.labels)
     });
-    if !candidates.is_empty() {
+    // A project's references end with its last container.
+    if !candidates.is_empty() && removed.is_empty() {
         let used = in_use(host).await?.require_known("volumes")?;
         candidates.retain(|volume| !used.has_volume(volume));
     }
+    Ok(candidates)
+}
+
+async fn prune_volumes<H: Host + ?Sized>(
+    host: &H,
+    named: bool,
+    filter: &PruneFilter,
+) -> Result<PruneReport> {
+    let candidates = unused_volumes(host, named, filter, &[]).await?;
     if candidates.is_empty() {
         return Ok(PruneReport::default());
     }
@@ -161,7 +185,7 @@ async fn prune_images<H: Host + ?Sized>(
     filter: &PruneFilter,
 ) -> Result<PruneReport> {
     let mut candidates = host.list_images().await?;
-    let used = in_use_with_references(host, Ok(References::default())).await?;
+    let used = in_use_without(host, Ok(References::default()), &[]).await?;
     candidates.retain(|image| {
         (named || image.tags.is_empty())
             && !used.has_image(image)

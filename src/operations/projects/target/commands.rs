@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
-use orc_compose::job::need::Need;
 use orc_compose::job::reply::{Deployment, Reply};
 use orc_compose::job::request::Command;
 use orc_compose::plan::{Build, BuildPolicy, Goal, Recreate, Up};
 use orc_compose::record::Location;
-use orc_compose::state::observe::Observed;
 
 use crate::context::ProjectContext;
-use crate::data::journal;
+use crate::data::docker;
 use crate::protection::environment;
 use crate::release::revision::Released;
 use crate::release::up;
@@ -52,13 +50,18 @@ pub(crate) async fn apply(
             handover::certificates::follow(context).await?;
             context.run_providers(&options, verb).await?;
             let (options, observed) = context.confirm_volume_recreation(options).await?;
+            if matches!(command, Command::Create) {
+                docker::check(context, &options, &observed).await?;
+            }
             up::converge(context, options, observed, verb).await?;
         }
         Command::Watch { no_up } => {
             let may_move = context.options.is_target_chosen && !no_up;
             lock_and_move(context, &mut options, may_move, !is_on_host).await?;
             if !no_up {
-                up::converge(context, options, context.observe().await?, "watch").await?;
+                let observed = context.observe().await?;
+                docker::check(context, &options, &observed).await?;
+                up::converge(context, options, observed, "watch").await?;
             }
         }
         Command::Up | Command::Attached { .. } => {
@@ -71,7 +74,7 @@ pub(crate) async fn apply(
                 return Ok(Reply::Done);
             }
             let (options, observed) = context.confirm_volume_recreation(options).await?;
-            check_docker(context, &options, &observed).await?;
+            docker::check(context, &options, &observed).await?;
             if !starts {
                 return up::create_attached(context, options, observed).await;
             }
@@ -133,27 +136,6 @@ fn force_nothing(options: &mut Up) {
         }
     }
     options.renew_anonymous_volumes = false;
-}
-
-/// Only the client can ask Docker whether it has the data of the services that are new.
-async fn check_docker(context: &ProjectContext<'_>, up: &Up, observed: &Observed) -> Result<()> {
-    if !context.options.has_dockerd || up.allow_empty_volumes || context.is_from_source() {
-        return Ok(());
-    }
-    let running = context.view().running(observed).await?.services;
-    let is_new = |name: &String| {
-        !running.contains_key(name)
-            && context
-                .project
-                .service(name)
-                .is_some_and(|service| service.provider.is_none())
-    };
-    if up.scope(context.project)?.iter().any(is_new) {
-        // That explains it better.
-        journal::check_start(context, false).await?;
-        context.world.job.need(Need::DockerCheck)?;
-    }
-    Ok(())
 }
 
 /// The images that a rebuild replaces.
