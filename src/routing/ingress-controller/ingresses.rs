@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
-use orc_host::ingress::access::ClientCertificate;
+use orc_host::ingress::access::{ClientCertificate, ForwardAuth};
 use orc_host::ingress::settings::{ROUTE, RouteSettings, Scalar};
 use orc_host::ingress::table::{Backend, Fallback, ListenerKind, PathMatch, Redirect, Route};
 use orc_ingress::{Builder, Owner, PlainHttp, check_route};
@@ -385,6 +385,13 @@ impl Translator<'_, '_> {
     fn block(&mut self) {
         let mut route = self.route();
         route.access.blocked = true;
+        // The service's other routes must still remove these headers.
+        let response_headers = Annotations(self.ingress).list("auth-response-headers", "");
+        route.access.forward_auth = (!response_headers.is_empty()).then(|| ForwardAuth {
+            path: "/".into(),
+            response_headers,
+            ..ForwardAuth::default()
+        });
         if let Some((service, port)) = backend_service(self.rule.backend) {
             let upstream = self.builder.upstream(self.owner, service, &port);
             route.backends.push(Backend {

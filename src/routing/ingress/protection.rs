@@ -27,14 +27,7 @@ impl Builder<'_> {
         }
         let limit = settings.max_body_size.map(|size| size.0.0);
         access.max_body_bytes = access.max_body_bytes.into_iter().chain(limit).min();
-        if let Some(settings::BasicAuth { secret, realm }) = &settings.basic_auth {
-            let text = self.services.secret(owner, secret, "auth")?;
-            let auth = BasicAuth {
-                realm: realm.as_deref().unwrap_or("Restricted").to_owned(),
-                users: htpasswd::parse(&text).context(|| format!("secret {secret}"))?,
-            };
-            set_once(&mut access.basic_auth, "basic_auth", auth)?;
-        }
+        // Set first, and in spite of an error: the service's other routes must remove its `response_headers`.
         if let Some(settings::ForwardAuth {
             service,
             path,
@@ -42,9 +35,9 @@ impl Builder<'_> {
             sign_in,
         }) = settings.forward_auth.clone()
         {
-            let upstream = self.auth_upstream(owner, &service.0, port)?;
+            let upstream = self.auth_upstream(owner, &service.0, port);
             let auth = ForwardAuth {
-                upstream,
+                upstream: upstream.as_deref().unwrap_or_default().to_owned(),
                 path,
                 response_headers,
                 sign_in,
@@ -52,6 +45,15 @@ impl Builder<'_> {
                 method: None,
             };
             set_once(&mut access.forward_auth, "forward_auth", auth)?;
+            upstream?;
+        }
+        if let Some(settings::BasicAuth { secret, realm }) = &settings.basic_auth {
+            let text = self.services.secret(owner, secret, "auth")?;
+            let auth = BasicAuth {
+                realm: realm.as_deref().unwrap_or("Restricted").to_owned(),
+                users: htpasswd::parse(&text).context(|| format!("secret {secret}"))?,
+            };
+            set_once(&mut access.basic_auth, "basic_auth", auth)?;
         }
         if let Some(settings::ClientCertificate { ca, optional }) = &settings.client_certificate {
             let client = ClientCertificate {

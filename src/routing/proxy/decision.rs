@@ -214,6 +214,7 @@ pub(crate) fn decide(
                 .filter(|_| may_fail_over && !client.is_member());
             let unfiltered = unfiltered
                 .map(|target| Box::new((target.clone(), with_credentials(&head.headers))));
+            (table.identity_headers).remove(&route.spec, &mut head.headers);
             let mut request = outbound(route, &client, head, body, target, upgrade)?;
             request.original = unfiltered;
             // Policies apply to the real client, but a pod of another cluster may have the address of one here.

@@ -92,7 +92,7 @@ pub(crate) fn is_hop_by_hop(name: &str) -> bool {
 
 /// Whether only the proxy may set this header: those of Traefik's `forwardedheaders`, Envoy's client
 /// certificate, and those from which frameworks read the scheme. CGI-style backends read all punctuation alike.
-fn is_reserved(name: &str) -> bool {
+pub(crate) fn is_reserved(name: &str) -> bool {
     let is_alias = |c: char| c != '-' && !c.is_ascii_alphanumeric();
     match name {
         "forwarded" | "x-orc-caller" | "x-orc-user" | "x-real-ip" | "x-scheme"

@@ -34,6 +34,7 @@ mod forward;
 mod handler;
 mod headers;
 mod http1;
+mod identity;
 mod limit;
 mod metrics;
 mod mirror;

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::backend_tls::Connector;
 use crate::client_certificate::handshake_verifier;
 use crate::endpoint::Endpoint;
+use crate::identity::IdentityHeaders;
 use crate::otlp;
 use crate::route::{RequestAttributes, Route, SharedRouteState};
 use crate::tls::Certificates;
@@ -41,6 +42,7 @@ pub(crate) struct Table {
     /// The listener for each original destination that has internal routes.
     pub(crate) intercepts: HashMap<SocketAddr, ListenerKind>,
     pub(crate) callers: HashMap<IpAddr, HeaderValue>,
+    pub(crate) identity_headers: IdentityHeaders,
     pub(crate) policies: Option<Arc<RoutePolicies>>,
     pub(crate) challenges: BTreeMap<String, String>,
     pub(crate) certificates: Certificates,
@@ -63,6 +65,7 @@ impl Table {
     pub(crate) fn updated(&self, spec: &RouteTable) -> Self {
         let mut next = Self {
             generation: self.generation + 1,
+            identity_headers: IdentityHeaders::new(spec),
             policies: spec.policies.clone().map(Arc::new),
             challenges: spec.challenges.clone(),
             trusted_proxies: spec.trusted_proxies.clone(),

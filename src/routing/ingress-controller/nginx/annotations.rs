@@ -117,7 +117,7 @@ impl<'a> Annotations<'a> {
         })
     }
 
-    pub(super) fn list(self, name: &str, default: &str) -> Vec<String> {
+    pub(crate) fn list(self, name: &str, default: &str) -> Vec<String> {
         let items = self.get(name).unwrap_or(default).split(',').map(str::trim);
         items
             .filter(|item| !item.is_empty())
