@@ -231,6 +231,7 @@ transcripts! {
     early_probes: host, cluster;
     early_databases: host;
     cluster_defaults: host;
+    stopped_routes: host, cluster;
     stopped_files: host, cluster;
     undone_restores: host;
     hidden_faults: host, cluster;

@@ -105,6 +105,8 @@ pub struct Builder<'a> {
     https_hosts: BTreeMap<String, Vec<String>>,
     /// See [`Self::reserve`].
     reserved: Vec<Route>,
+    /// See [`Self::close_declared`].
+    pub(crate) closed: Vec<Route>,
 }
 
 struct Claim {
@@ -137,6 +139,7 @@ impl<'a> Builder<'a> {
             plain_http: BTreeMap::new(),
             https_hosts: BTreeMap::new(),
             reserved: Vec::new(),
+            closed: Vec::new(),
         }
     }
 
@@ -252,15 +255,8 @@ impl<'a> Builder<'a> {
         self.reserved.sort_by_key(|route| route.access.blocked);
         for route in std::mem::take(&mut self.reserved) {
             let (matcher, routes) = (&route.matcher, &mut self.table.routes);
-            let covers = |host: &str| {
-                host.is_empty()
-                    || host
-                        .strip_prefix('*')
-                        .is_some_and(|domain| matcher.host.ends_with(domain))
-            };
             let exposes = |other: &Route| {
-                other.matcher.listener == matcher.listener
-                    && (other.matcher.host == matcher.host || covers(&other.matcher.host))
+                covers_host(&other.matcher, matcher)
                     && services(other).any(|other_service| {
                         services(&route).any(|service| service == other_service)
                     })
@@ -276,6 +272,27 @@ impl<'a> Builder<'a> {
                 && !routes.iter().any(|other| other.matcher == *matcher)
             {
                 routes.push(route);
+            }
+        }
+    }
+
+    /// Adds each closed route where another could get its requests, unless one has taken its exact place. On its
+    /// own, it holds no port.
+    fn add_closed(&mut self) {
+        for mut route in std::mem::take(&mut self.closed) {
+            if self.claims.contains_key(&route.matcher) {
+                continue;
+            }
+            let is_public = route.matcher.listener == ListenerKind::Http;
+            let listeners = [route.matcher.listener.clone()].into_iter();
+            for listener in listeners.chain(is_public.then_some(ListenerKind::Https)) {
+                route.matcher.listener = listener;
+                let (matcher, routes) = (&route.matcher, &mut self.table.routes);
+                if (!is_public || self.claims.keys().any(|other| covers_host(other, matcher)))
+                    && !routes.iter().any(|other| other.matcher == *matcher)
+                {
+                    routes.push(route.clone());
+                }
             }
         }
     }
@@ -484,6 +501,7 @@ impl<'a> Builder<'a> {
         }
         self.add_reserved();
         self.add_https_redirects();
+        self.add_closed();
         let mut table = self.table;
         add_default_internal_routes(&mut table.routes);
         for (name, replicas) in &self.replicas {
@@ -548,6 +566,15 @@ impl<'a> Builder<'a> {
                 .extend(pair.map(|pair| (host, pair.clone())));
         }
     }
+}
+
+/// Whether `broad` is on the listener of `narrow`, and matches its host.
+fn covers_host(broad: &Matcher, narrow: &Matcher) -> bool {
+    let is_below = |domain: &str| narrow.host.ends_with(domain);
+    broad.listener == narrow.listener
+        && (broad.host.is_empty()
+            || broad.host == narrow.host
+            || broad.host.strip_prefix('*').is_some_and(is_below))
 }
 
 /// Sorts routes by precedence. The sort is stable.

@@ -51,29 +51,36 @@ impl Builder<'_> {
     /// Blocks requests for a protected route with a host until the route itself is added. In a cluster each
     /// route of a service is a separate object, and a broader one may be created first.
     pub fn reserve_declared(&mut self, owner: Owner<'_>, service: &str, settings: &RouteSettings) {
-        let Some(host) = settings.host.clone().filter(|_| settings.is_protected()) else {
+        if settings.host.is_none() || !settings.is_protected() {
             return;
-        };
+        }
         let port = settings.port.unwrap_or_default().0.to_string();
         let (upstream, _) = self.services.find(owner.scope, service, &port);
-        let mut route = Route {
-            matcher: Matcher {
-                host,
-                path: PathMatch::Prefix(normalize_prefix(
-                    settings.path.as_deref().unwrap_or_default(),
-                )),
-                headers: header_conditions(settings).collect(),
-                ..Matcher::default()
-            },
-            backends: vec![Backend {
-                upstream,
-                ..Backend::default()
-            }],
-            ..Route::default()
-        };
-        route.access.blocked = true;
+        let mut route = blocked_route(owner, settings);
+        route.backends.push(Backend {
+            upstream,
+            ..Backend::default()
+        });
         self.reserve(owner, route.clone(), ListenerKind::Http);
         self.reserve(owner, route, ListenerKind::Https);
+    }
+
+    /// Keeps the requests for a protected route of a stopped service from falling through to a broader route.
+    pub(crate) fn close_declared(
+        &mut self,
+        owner: Owner<'_>,
+        service: &str,
+        settings: &RouteSettings,
+    ) {
+        if !settings.is_protected() && settings.allow.is_none() {
+            return;
+        }
+        let mut route = blocked_route(owner, settings);
+        if let Some(called) = settings.intercepted_service(service) {
+            let port = settings.port.unwrap_or_default().0.to_string();
+            route.matcher.listener = ListenerKind::Internal(self.upstream(owner, called, &port));
+        }
+        self.closed.push(route);
     }
 
     /// Adds a route to one service and port. With `https`, it is served on both the HTTP and the HTTPS port.
@@ -239,6 +246,23 @@ impl Builder<'_> {
             .as_ref()
             .map(|names| names.iter().map(qualified).collect());
     }
+}
+
+/// Refuses the requests that `settings` match, on HTTP.
+fn blocked_route(owner: Owner<'_>, settings: &RouteSettings) -> Route {
+    let path = settings.path.as_deref().unwrap_or_default();
+    let mut route = Route {
+        name: owner.name.to_owned(),
+        matcher: Matcher {
+            host: settings.host.clone().unwrap_or_default(),
+            path: PathMatch::Prefix(normalize_prefix(path)),
+            headers: header_conditions(settings).collect(),
+            ..Matcher::default()
+        },
+        ..Route::default()
+    };
+    route.access.blocked = true;
+    route
 }
 
 /// Applies the redirect, the response headers and the session cookie.

@@ -43,7 +43,7 @@ pub(crate) fn check_address(access: &Access, client: IpAddr) -> Rejection {
     if access.blocked {
         return Some(rejection(
             StatusCode::SERVICE_UNAVAILABLE,
-            "the route's configuration is invalid",
+            "the route's service is stopped, or its configuration is invalid",
         ));
     }
     let is_allowed = access

@@ -340,6 +340,7 @@ impl HostIngress {
         for name in served {
             view.add(&mut builder, name);
         }
+        view.close_stopped(&mut builder);
         let replicas = names::Replicas(&view, &state.containers);
         let mut names = Builder::new(&replicas, &[]);
         // Without the stored routes, it is unknown which services they protect.

@@ -43,15 +43,30 @@ impl<'a> View<'a> {
     /// port.
     pub(super) fn active_services(&self) -> Vec<&'a str> {
         let mut all: Vec<_> = self.records.services.iter().collect();
-        all.retain(|(name, record)| {
-            !record.idle.is_empty()
-                || self
-                    .containers
-                    .for_service(name)
-                    .any(|container| keeps_routes_active(container, self.now))
-        });
+        all.retain(|(name, _)| self.is_active(name));
         all.sort_by_key(|(_, record)| record.created);
         all.into_iter().map(|(name, _)| name.as_str()).collect()
+    }
+
+    fn is_active(&self, name: &str) -> bool {
+        let record = self.records.services.get(name);
+        let mut containers = self.containers.for_service(name);
+        record.is_some_and(|record| !record.idle.is_empty())
+            || containers.any(|container| keeps_routes_active(container, self.now))
+    }
+
+    /// Closes the protected routes of the services that are deployed, but not active.
+    pub(super) fn close_stopped(&self, builder: &mut Builder<'_>) {
+        let all = self.records.services.iter();
+        for (name, record) in all.filter(|(name, _)| !self.is_active(name)) {
+            let (scope, service) = name.split_once('/').unwrap_or_default();
+            for settings in parse_settings(&record.routes.settings) {
+                let called = settings.intercepted_service(service);
+                if called.is_none_or(|called| self.is_active(&format!("{scope}/{called}"))) {
+                    builder.close_declared(Owner { name, scope }, service, &settings);
+                }
+            }
+        }
     }
 
     pub(super) fn add(&self, builder: &mut Builder<'_>, name: &str) {

@@ -63,6 +63,51 @@ fn protection_applies_on_https_if_a_broader_route_reaches_the_service() {
 }
 
 #[test]
+fn a_stopped_service_keeps_a_protected_route_closed_below_a_broader_one() {
+    let fixture = Fixture::default();
+    let tls = json!({ "tls": { "secret": "shop" } });
+    for (stopped, running, expected) in [
+        (admin(), json!({}), [true, false]),
+        (admin(), tls, [true, true]),
+        (admin(), json!({ "host": "*.localhost" }), [true, false]),
+        (
+            admin(),
+            json!({ "host": "other.localhost" }),
+            [false, false],
+        ),
+        (admin(), json!({ "path": "/admin" }), [false, false]),
+        (json!({ "path": "/admin" }), json!({}), [false, false]),
+    ] {
+        let mut builder = Builder::new(&fixture, &[]);
+        let owner = |name| Owner {
+            name,
+            scope: "shop",
+        };
+        let certificate = |_: &str| Ok(KeyPair::default());
+        builder.add_declared(owner("shop/web"), "web", &settings(&running), certificate);
+        builder.close_declared(owner("shop/admin"), "admin", &settings(&stopped));
+        let compiled = Compiled::from(builder);
+        let closed = [ListenerKind::Http, ListenerKind::Https].map(|listener| {
+            let route = compiled.route(&listener, "/admin");
+            route.is_some_and(|route| route.access.blocked)
+        });
+        assert_eq!(closed, expected, "{stopped} {running}");
+    }
+}
+
+#[test]
+fn a_blocked_route_keeps_the_names_of_its_identity_headers() {
+    let auth = json!({ "service": "other/sso", "path": "/", "response_headers": ["X-User"] });
+    let compiled = compile(&[("shop/web", json!({ "forward_auth": auth }))]);
+    let access = &compiled.table.routes[0].access;
+    assert!(access.blocked);
+    assert_eq!(
+        access.forward_auth.as_ref().unwrap().response_headers,
+        ["X-User"]
+    );
+}
+
+#[test]
 fn protected_service_does_not_join_an_open_traffic_split() {
     let compiled = compile(&[
         ("shop/web", json!({ "weight": 1 })),
