@@ -1,13 +1,17 @@
 //! `orc kube credential`: the credentials that `orc kube config` has issued.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use orc_apply::connect::no_cluster_error;
 use orc_apply::kubeconfig::{self, Identity};
 use orc_base::{Context as _, Error, Result};
 use orc_commands::exit::{OK, Outcome};
 use orc_kube::credentials::{self, Credential, State};
+use orc_kube::kinds::SECRET;
 use orc_kube::pki::peer::Peer;
 use orc_kube::user::User;
+use orc_kube::{FieldSelector, ListOptions, Objects, Scope};
 use orc_terminal::format::{Column, Format, Row};
 use orc_terminal::out;
 
@@ -83,6 +87,11 @@ impl Credentials {
         // No request succeeds after the caller's own credential is revoked.
         ids.sort_by_key(|id| own.as_ref() == Some(id));
         ids.dedup();
+        if matches!(self, Self::Revoke { .. }) {
+            let selected = all.iter().map(|(credential, _)| credential);
+            let selected = Vec::from_iter(selected.filter(|file| ids.contains(&file.id)));
+            warn_of_token_secrets(&*objects, &selected).await;
+        }
         let mut results = Vec::new();
         // One at a time, because they may share a role binding.
         for id in &ids {
@@ -108,6 +117,37 @@ impl Credentials {
             );
         }
         report(results)
+    }
+}
+
+/// Their tokens belong to no credential, so they outlive the revocation for whoever has read them.
+async fn warn_of_token_secrets(objects: &dyn Objects, revoked: &[&Credential]) {
+    let roles = revoked.iter().flat_map(|credential| &credential.roles);
+    let readers = roles.filter(|role| role.name != "view");
+    let mut namespaces = BTreeSet::from_iter(readers.map(|role| role.namespace.as_str()));
+    if namespaces.contains("") || revoked.iter().any(|credential| credential.is_admin()) {
+        namespaces = BTreeSet::from([""]);
+    }
+    let options = ListOptions {
+        fields: FieldSelector::equal("type", "kubernetes.io/service-account-token"),
+        ..ListOptions::default()
+    };
+    for namespace in namespaces {
+        let scope = Scope::namespaced(&SECRET, namespace);
+        match objects.list(&scope, &options).await {
+            Ok(secrets) => {
+                for secret in &secrets.items {
+                    let (namespace, name) = (secret.namespace(), secret.name());
+                    out::warning(&format!(
+                        "the token in Secret {namespace}/{name} keeps working for whoever has read it: to revoke it, run `orc kube delete secret -n {namespace} {name}`"
+                    ));
+                }
+            }
+            Err(status) => out::warning(&format!(
+                "cannot list the Secrets with service account tokens, which keep working: {}",
+                Error::from(status)
+            )),
+        }
     }
 }
 

@@ -1,14 +1,14 @@
 //! Resolves the credentials of a connection or request to a user.
 //!
 //! A client certificate has already been verified by TLS (`pki::trust`) and names its user, unless its credential
-//! is revoked. A service account token is valid while the account and the pod it is bound to exist.
-//! Long-running requests are re-authenticated.
+//! is revoked. A service account token is valid while the account and the pod it is bound to exist, and the
+//! credential that requested it is not revoked. Long-running requests are re-authenticated.
 
 use std::sync::Arc;
 
 use orc_base::{Clock, Error, Result, Time};
 
-use crate::auth::jwt::{BoundObject, Claims, Keys};
+use crate::auth::jwt::{BoundObject, Claims, Keys, Requester};
 use orc_kube::Reason;
 use orc_kube::pki::ca::issue_time;
 use orc_kube::pki::identity::ADMIN_GROUP;
@@ -91,6 +91,9 @@ impl Authenticator {
         audiences: &[String],
     ) -> Result<(User, Claims)> {
         let claims = self.keys.verify(token, audiences, self.clock.now())?;
+        if let Some(requester) = &claims.requester {
+            credentials::check(&*self.objects, &requester.subject, requester.issued).await?;
+        }
         let binding = &claims.binding;
         let namespace = &binding.namespace;
         let account = &binding.serviceaccount;
@@ -114,6 +117,19 @@ impl Authenticator {
             user.extra.insert(extra("uid"), vec![bound.uid.clone()]);
         }
         Ok((user, claims))
+    }
+
+    /// The credential with which the tokens that this client requests must end. Nodes, pods and the socket have none.
+    pub(crate) async fn requester(&self, credential: &Credential) -> Result<Option<Requester>> {
+        Ok(match credential {
+            Credential::Anonymous => None,
+            Credential::Certificate(peer) => revocable_since(peer).map(|issued| Requester {
+                subject: peer.common_name.clone(),
+                issued,
+                expires: peer.not_after,
+            }),
+            Credential::Token(token) => self.authenticate_token(&token.0, &[]).await?.1.requester,
+        })
     }
 
     /// The keys that verify the tokens of service accounts, as a JSON Web Key Set.

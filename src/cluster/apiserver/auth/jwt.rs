@@ -66,6 +66,15 @@ pub struct Binding {
     pub node: Option<BoundObject>,
 }
 
+/// The certificate of a [credential](orc_kube::credentials) with which a token was requested, directly or through
+/// other tokens.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requester {
+    pub subject: String,
+    pub issued: Time,
+    pub expires: Time,
+}
+
 /// The claims of a token. Times are Unix timestamps in seconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
@@ -79,6 +88,9 @@ pub struct Claims {
     pub jti: String,
     #[serde(rename = "kubernetes.io")]
     pub binding: Binding,
+    /// The token becomes invalid when this credential is revoked.
+    #[serde(rename = "orc.dev", default, skip_serializing_if = "Option::is_none")]
+    pub requester: Option<Requester>,
 }
 
 impl Claims {
@@ -98,7 +110,14 @@ impl Claims {
             iat: now.secs(),
             jti: hex(&random_bytes::<16>()),
             binding,
+            requester: None,
         }
+    }
+
+    /// Makes the token end with the credential of `requester`.
+    pub(crate) fn limit_to(&mut self, requester: Requester) {
+        self.exp = self.exp.min(requester.expires.secs());
+        self.requester = Some(requester);
     }
 }
 

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use orc_base::{Kind, Time};
 use serde_json::{Value, json};
 
-use crate::auth::authenticator::ISSUED;
+use crate::auth::authenticator::{Credential, ISSUED};
 use crate::auth::decision::Attributes;
 use crate::auth::jwt::{
     Binding, BoundObject, Claims, DEFAULT_LIFETIME, EXTENDED_LIFETIME, ISSUER, MAX_LIFETIME,
-    MIN_LIFETIME, POD_LIFETIME,
+    MIN_LIFETIME, POD_LIFETIME, Requester,
 };
 use crate::auth::rbac::Policy;
 use crate::server::authorize;
@@ -216,10 +216,14 @@ pub(super) async fn token_request(state: &State, call: &Call, body: &Bytes) -> R
     });
     let audiences = strings(object.list(&["spec", "audiences"]));
     let mut claims = Claims::new(binding, &audiences, state.now(), lifetime);
-    let expiry = claims.exp;
+    let requested_expiry = claims.exp;
     if lifetime == POD_LIFETIME && claims.binding.pod.is_some() && claims.aud == [ISSUER] {
         claims.exp = Time::from_secs(claims.iat).plus(EXTENDED_LIFETIME).secs();
     }
+    if let Some(requester) = requester(state, call).await? {
+        claims.limit_to(requester);
+    }
+    let expiry = requested_expiry.min(claims.exp);
     let token = state.authenticator().sign(&claims)?;
     object.set(&["spec", "audiences"], json!(claims.aud));
     object.set(&["spec", "expirationSeconds"], expiry - claims.iat);
@@ -228,7 +232,21 @@ pub(super) async fn token_request(state: &State, call: &Call, body: &Bytes) -> R
         &["status"],
         json!({ "token": token, "expirationTimestamp": expires_at }),
     );
-    Ok(response::json(201, &object.into_value()))
+    let warning = (requested_seconds.is_some() && expiry < requested_expiry).then(|| {
+        format!("the token expires at {expires_at}, with the credential that requested it")
+    });
+    let reply = response::json(201, &object.into_value());
+    Ok(response::with_warnings(reply, warning.as_slice()))
+}
+
+/// That of the sender, whomever it impersonates.
+async fn requester(state: &State, call: &Call) -> Result<Option<Requester>> {
+    if let Credential::Token(token) = &call.credential
+        && state.external_user(&token.0).await?.is_some()
+    {
+        return Ok(None);
+    }
+    Ok(state.authenticator().requester(&call.credential).await?)
 }
 
 fn validate_token_request(request: &Object, account: &Object) -> Result<()> {
