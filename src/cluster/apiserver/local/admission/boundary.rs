@@ -113,7 +113,7 @@ impl Plugin for NamespaceBoundary {
 
 /// A user who may update all namespaces counts as an administrator: they could disable Pod Security and
 /// become root on the nodes.
-async fn is_administrator(request: &Request<'_>) -> Result<bool> {
+pub(super) async fn is_administrator(request: &Request<'_>) -> Result<bool> {
     let Some(user) = request.user else {
         return Ok(false);
     };

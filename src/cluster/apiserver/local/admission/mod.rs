@@ -56,6 +56,7 @@ const PLUGINS: &[&dyn Plugin] = &[
     &scoped::ScopedUsers,
     &ports::NodePorts,
     &boundary::NamespaceBoundary,
+    &isolation::ServiceSysctls,
     &escalation::RoleEscalation,
     &certificates::Certificates,
     &crd_status::CrdStatus,

@@ -177,7 +177,7 @@ fn as_pod(template: &Value, namespace: &str) -> Option<Object> {
     Some(pod)
 }
 
-fn templates(workload: &Object) -> Vec<Object> {
+pub(super) fn templates(workload: &Object) -> Vec<Object> {
     let found = TEMPLATE_PATHS.iter().filter_map(|path| workload.at(path));
     let pods = found.filter_map(|template| as_pod(template, workload.namespace()));
     pods.collect()
@@ -185,7 +185,7 @@ fn templates(workload: &Object) -> Vec<Object> {
 
 /// The pods of a service's stored revisions: a rollback writes their objects with the rights of the control plane,
 /// and an administrator's `service update` builds new ones from their spec.
-fn revision_templates(workload: &Object) -> Vec<Result<Object, String>> {
+pub(super) fn revision_templates(workload: &Object) -> Vec<Result<Object, String>> {
     let (namespace, mut found) = (workload.namespace(), Vec::new());
     let texts = [APPLIED, PREVIOUS].map(|key| workload.annotation(key));
     // The namespace boundary refuses a revision that cannot be read.
@@ -208,7 +208,7 @@ async fn level(request: &Request<'_>, namespace: &str) -> Result<Option<String>>
 }
 
 /// The user, unless it is the control plane, a node or the administrator.
-fn ordinary_user<'r>(request: &Request<'r>) -> Option<&'r User> {
+pub(super) fn ordinary_user<'r>(request: &Request<'r>) -> Option<&'r User> {
     let is_trusted = |user: &User| user.node().is_some() || user.is_in_group(ADMIN_GROUP);
     request.user.filter(|user| !is_trusted(user))
 }
