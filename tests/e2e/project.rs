@@ -232,6 +232,7 @@ transcripts! {
     early_databases: host;
     cluster_defaults: host;
     stopped_routes: host, cluster;
+    store_keys: host;
     stopped_files: host, cluster;
     undone_restores: host;
     hidden_faults: host, cluster;

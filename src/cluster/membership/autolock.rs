@@ -3,7 +3,7 @@
 //!
 //! The record holds the private key of the node's certificate. While it is encrypted, it also holds the
 //! store's encryption key, and the store's key file is removed. Each change is one atomic write of the
-//! record.
+//! record. A new unlock key comes with new keys for the store, so that no earlier copy opens what is written later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +11,10 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use orc_base::duty::Duty;
-use orc_base::{Error, Result};
+use orc_base::{Context as _, Error, Result};
 use orc_store::SecretKey;
 
+use crate::damage::store_key;
 use crate::manager::Manager;
 use crate::record::Identity;
 
@@ -55,5 +56,17 @@ pub(crate) async fn apply(manager: &Manager, identity: &Identity) -> Result<()> 
     if identity.record().join_response.unlock_key == key {
         return Ok(());
     }
-    identity.update(|record| record.join_response.unlock_key = key)
+    if key.is_none() {
+        return identity.update(|record| record.join_response.unlock_key = None);
+    }
+    let current = store_key(&identity.directory(), &identity.record()).read()?;
+    // A failed attempt may have stored its key, whose keyring this one overwrites.
+    identity.update(|_| ())?;
+    let commit = |next| {
+        identity.update(|record| {
+            (record.join_response.unlock_key, record.store_key) = (key, Some(next));
+        })
+    };
+    let rotated = manager.store.rotate_keys(&current, commit);
+    rotated.context(|| "rotate the keys of the cluster store")
 }

@@ -161,6 +161,11 @@ impl Identity {
         self.record.read().clone()
     }
 
+    /// The directory with the record and the store.
+    pub(crate) fn directory(&self) -> PathBuf {
+        self.path.with_file_name("")
+    }
+
     pub(crate) fn clock(&self) -> Arc<dyn Clock> {
         self.clock.clone()
     }

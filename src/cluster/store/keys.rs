@@ -4,19 +4,26 @@
 //! to the data, wrapped by the key-encryption key in the key file, so a copy of the data is useless without
 //! that file. This protects backups and lost disks, but not a running host, where both can be read. With
 //! autolock there is no key file: the caller supplies the key.
+//!
+//! A rotation replaces both kinds of key. It stages the next keyring, lets the caller store its key, and then renames
+//! it, so after a crash one of the two keyrings matches whichever key the caller has.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use orc_base::fs::{self, Durability};
-use orc_base::{Context as _, Error, Kind, Result, id};
+use orc_base::{Context as _, Error, Result, id};
+use parking_lot::RwLock;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 
 /// The bytes that encryption adds: a leading nonce and a trailing tag.
 pub(crate) const SEAL_OVERHEAD: usize = NONCE_LEN + 16;
 const KEY_BYTES: usize = 32;
-/// Enough for a few thousand keys.
+/// Old data keys are kept, because files may still use them. A full keyring keeps its last one in use.
+const MAX_KEYS: usize = 4000;
+/// A key takes at most 250 bytes.
 const MAX_KEYRING_BYTES: u64 = 1 << 20;
 
 /// An AES-256-GCM key.
@@ -72,7 +79,7 @@ impl KeySource {
 }
 
 /// The data keys of one member.
-pub(crate) struct Keyring(BTreeMap<u32, LessSafeKey>);
+pub(crate) struct Keyring(RwLock<BTreeMap<u32, Arc<LessSafeKey>>>);
 
 /// The on-disk format of the keyring.
 #[derive(Serialize, Deserialize)]
@@ -81,16 +88,23 @@ struct KeyringFile {
     keys: BTreeMap<u32, Vec<u8>>,
 }
 
+/// The contents of a [`KeyringFile`].
+type DataKeys = BTreeMap<u32, [u8; KEY_BYTES]>;
+
 impl Keyring {
     /// Loads the keyring and unwraps it with the key from `source`, or creates both if there is no keyring.
     /// Fails with `NotFound` if only the key file is missing, and `Denied` if the key does not match.
     pub(crate) fn open(keyring_path: &Path, source: &KeySource) -> Result<Self> {
-        let opened = match fs::read_json::<KeyringFile>(keyring_path, MAX_KEYRING_BYTES) {
-            Ok(file) => Self::unwrap_keys(&file, &cipher(&source.read()?.0)),
-            Err(error) if error.kind() == Kind::NotFound => Self::create(keyring_path, source),
-            Err(error) => Err(error),
+        let keys = || {
+            if !keyring_path.try_exists()? {
+                return create(keyring_path, source);
+            }
+            let kek = source.read()?;
+            read_keys(keyring_path, &kek)
+                .or_else(|error| read_keys(&staged_path(keyring_path), &kek).map_err(|_| error))
         };
-        opened.context(|| format!("open store keyring {}", keyring_path.display()))
+        let keys = keys().context(|| format!("open store keyring {}", keyring_path.display()))?;
+        Ok(Self(ciphers(&keys).into()))
     }
 
     /// A keyring with one random key that is never persisted.
@@ -101,65 +115,117 @@ impl Keyring {
 
     /// A keyring with only `key`, for backups.
     pub(crate) fn from_key(key: [u8; KEY_BYTES]) -> Self {
-        Self(BTreeMap::from([(1, cipher(&key))]))
+        Self(ciphers(&[(1, key)].into()).into())
     }
 
-    fn unwrap_keys(file: &KeyringFile, kek: &LessSafeKey) -> Result<Self> {
-        if file.version != 1 {
-            return Err(Error::unsupported(format!(
-                "unsupported keyring version {}: this orc supports version 1",
-                file.version
-            )));
+    /// See [`RaftStore::rotate_keys`](crate::RaftStore::rotate_keys).
+    pub(crate) fn rotate(
+        &self,
+        keyring_path: &Path,
+        current: &SecretKey,
+        commit: impl FnOnce(SecretKey) -> Result<()>,
+    ) -> Result<()> {
+        finish_rotation(keyring_path, current)?;
+        let mut keys = read_keys(keyring_path, current)?;
+        if keys.len() < MAX_KEYS {
+            keys.insert(self.current_key_id() + 1, random_key());
         }
-        let mut keys = BTreeMap::new();
-        for (number, sealed) in &file.keys {
-            let key = open(kek, &wrapping_aad(*number), sealed.clone())
-                .map_err(|_| Error::denied("the key file does not match the keyring"))?;
-            let key = <[u8; KEY_BYTES]>::try_from(key)
-                .map_err(|_| Error::invalid(format!("key {number} has an invalid length")))?;
-            keys.insert(*number, cipher(&key));
-        }
-        if keys.is_empty() {
-            return Err(Error::invalid("the keyring is empty"));
-        }
-        Ok(Self(keys))
+        let kek = SecretKey::generate();
+        write_keys(&staged_path(keyring_path), &keys, &kek)?;
+        commit(kek.clone())?;
+        *self.0.write() = ciphers(&keys);
+        finish_rotation(keyring_path, &kek)
     }
 
-    fn create(keyring_path: &Path, source: &KeySource) -> Result<Self> {
-        if let KeySource::File(path) = source
-            && !path.try_exists()?
-        {
-            fs::write_atomic(path, &random_key(), Durability::Synced)?;
-        }
-        let kek = cipher(&source.read()?.0);
-        let file = KeyringFile {
-            version: 1,
-            keys: BTreeMap::from([(1, seal(&kek, &wrapping_aad(1), &random_key())?)]),
-        };
-        fs::write_json(keyring_path, &file, Durability::Synced)?;
-        Self::unwrap_keys(&file, &kek)
-    }
-
-    /// The ID of the key that encrypts new files.
+    /// The ID of the key that encrypts new data.
     pub(crate) fn current_key_id(&self) -> u32 {
-        self.0.last_key_value().map_or(0, |(number, _)| *number)
+        let keys = self.0.read();
+        keys.last_key_value().map_or(0, |(number, _)| *number)
     }
 
     /// Encrypts `bytes`. Decryption requires the same `aad`.
     pub(crate) fn seal(&self, key: u32, aad: &[u8], bytes: &[u8]) -> Result<Vec<u8>> {
-        seal(self.get(key)?, aad, bytes)
+        seal(&*self.get(key)?, aad, bytes)
     }
 
     /// The inverse of [`Keyring::seal`]. Fails with `NotFound` for an unknown key and `Invalid` if
     /// authentication fails.
     pub(crate) fn open_sealed(&self, key: u32, aad: &[u8], sealed: Vec<u8>) -> Result<Vec<u8>> {
-        open(self.get(key)?, aad, sealed)
+        open(&*self.get(key)?, aad, sealed)
     }
 
-    fn get(&self, key: u32) -> Result<&LessSafeKey> {
+    fn get(&self, key: u32) -> Result<Arc<LessSafeKey>> {
         let missing = || Error::not_found(format!("key {key} not found in the keyring"));
-        self.0.get(&key).ok_or_else(missing)
+        self.0.read().get(&key).cloned().ok_or_else(missing)
     }
+}
+
+/// Where the next keyring waits until its key-encryption key is stored.
+fn staged_path(keyring_path: &Path) -> PathBuf {
+    keyring_path.with_extension("new")
+}
+
+/// Replaces the keyring with the staged one, if that belongs to `kek`.
+pub(crate) fn finish_rotation(keyring_path: &Path, kek: &SecretKey) -> Result<()> {
+    let staged = staged_path(keyring_path);
+    if read_keys(&staged, kek).is_ok() {
+        std::fs::rename(&staged, keyring_path)
+            .context(|| format!("replace store keyring {}", keyring_path.display()))?;
+        fs::sync_directory(&keyring_path.with_file_name("."))?;
+    }
+    Ok(())
+}
+
+fn create(keyring_path: &Path, source: &KeySource) -> Result<DataKeys> {
+    if let KeySource::File(path) = source
+        && !path.try_exists()?
+    {
+        fs::write_atomic(path, &random_key(), Durability::Synced)?;
+    }
+    let keys = DataKeys::from([(1, random_key())]);
+    write_keys(keyring_path, &keys, &source.read()?)?;
+    Ok(keys)
+}
+
+fn read_keys(path: &Path, kek: &SecretKey) -> Result<DataKeys> {
+    let file: KeyringFile = fs::read_json(path, MAX_KEYRING_BYTES)?;
+    if file.version != 1 {
+        return Err(Error::unsupported(format!(
+            "unsupported keyring version {}: this orc supports version 1",
+            file.version
+        )));
+    }
+    let mut keys = DataKeys::new();
+    for (number, sealed) in file.keys {
+        let key = kek
+            .decrypt(&wrapping_aad(number), sealed)
+            .map_err(|_| Error::denied("the key file does not match the keyring"))?;
+        let key = <[u8; KEY_BYTES]>::try_from(key)
+            .map_err(|_| Error::invalid(format!("key {number} has an invalid length")))?;
+        keys.insert(number, key);
+    }
+    if keys.is_empty() {
+        return Err(Error::invalid("the keyring is empty"));
+    }
+    Ok(keys)
+}
+
+fn write_keys(path: &Path, keys: &DataKeys, kek: &SecretKey) -> Result<()> {
+    let mut file = KeyringFile {
+        version: 1,
+        keys: BTreeMap::new(),
+    };
+    for (&number, key) in keys {
+        let sealed = kek.encrypt(&wrapping_aad(number), key)?;
+        file.keys.insert(number, sealed);
+    }
+    fs::write_json(path, &file, Durability::Synced)
+}
+
+fn ciphers(keys: &DataKeys) -> BTreeMap<u32, Arc<LessSafeKey>> {
+    keys.iter()
+        .map(|(number, key)| (*number, Arc::new(cipher(key))))
+        .collect()
 }
 
 impl std::fmt::Debug for Keyring {
@@ -214,6 +280,8 @@ fn open(key: &LessSafeKey, aad: &[u8], mut sealed: Vec<u8>) -> Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use orc_base::Kind;
+
     use super::*;
 
     #[test]
@@ -262,5 +330,60 @@ mod tests {
             Keyring::open(&keyring_path, &source).unwrap_err().kind(),
             Kind::NotFound
         );
+    }
+
+    #[test]
+    fn a_rotation_locks_out_the_old_key_and_survives_a_crash_at_each_step() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let path = temp_dir.path().join("keys");
+        let reopen = |kek: &SecretKey| Keyring::open(&path, &KeySource::Memory(kek.clone()));
+        let mut kek = SecretKey::generate();
+        let (first_kek, stolen) = (kek.clone(), reopen(&kek).unwrap());
+        let (mut keys, mut written) = (reopen(&kek).unwrap(), Vec::new());
+        for (is_stored, crashes, expected_id) in [
+            (false, true, 1),
+            (true, true, 2),
+            (false, true, 2),
+            (true, true, 3),
+            (true, false, 4),
+        ] {
+            let result = keys.rotate(&path, &kek.clone(), |next| {
+                if is_stored {
+                    kek = next;
+                }
+                Error::all(crashes.then(|| Error::internal("crash")))
+            });
+            assert_eq!(result.is_err(), crashes);
+            if crashes {
+                keys = reopen(&kek).unwrap();
+            }
+            let id = keys.current_key_id();
+            assert_eq!(id, expected_id);
+            written.push((id, keys.seal(id, b"", b"planted").unwrap()));
+            for (id, sealed) in &written {
+                let opened = reopen(&kek).unwrap().open_sealed(*id, b"", sealed.clone());
+                assert_eq!(opened.unwrap(), b"planted");
+                assert_eq!(stolen.open_sealed(1, b"", sealed.clone()).is_ok(), *id == 1);
+            }
+        }
+        assert_eq!(reopen(&first_kek).unwrap_err().kind(), Kind::Denied);
+        assert!(!staged_path(&path).exists());
+    }
+
+    #[test]
+    fn a_full_keyring_still_gets_a_new_key_encryption_key() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let (path, old) = (temp_dir.path().join("keys"), SecretKey::generate());
+        let full = DataKeys::from_iter((1..).take(MAX_KEYS).map(|id| (id, random_key())));
+        write_keys(&path, &full, &old).unwrap();
+        let keys = Keyring::open(&path, &KeySource::Memory(old.clone())).unwrap();
+        let mut new = old.clone();
+        keys.rotate(&path, &old, |next| {
+            new = next;
+            Ok(())
+        })
+        .unwrap();
+        assert_eq!(read_keys(&path, &new).unwrap(), full);
+        assert_eq!(read_keys(&path, &old).unwrap_err().kind(), Kind::Denied);
     }
 }

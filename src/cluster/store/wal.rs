@@ -139,16 +139,14 @@ pub(crate) struct Wal {
 #[derive(Debug)]
 struct Segment {
     name: String,
-    key_id: u32,
     /// The highest entry index in the segment.
     max_index: Option<u64>,
 }
 
 impl Segment {
-    fn new(number: u64, key: u32) -> Self {
+    fn new(number: u64) -> Self {
         Self {
             name: format!("log-{number:020}"),
-            key_id: key,
             max_index: None,
         }
     }
@@ -219,7 +217,7 @@ impl Wal {
             .validate(
                 names
                     .first()
-                    .is_none_or(|name| name == &Segment::new(1, 0).name),
+                    .is_none_or(|name| name == &Segment::new(1).name),
             )
             .context(|| format!("read the raft log in {location}"))?;
         let Replay {
@@ -288,7 +286,7 @@ impl Wal {
     }
 
     fn begin_segment(&mut self) -> Result<()> {
-        let segment = Segment::new(self.next_frame, self.keys.current_key_id());
+        let segment = Segment::new(self.next_frame);
         self.segments.push_back(segment);
         (self.offset, self.allocated) = (0, 0);
         let purged = self.purged.map(|upto| Record::Purge { upto });
@@ -310,7 +308,7 @@ impl Wal {
             .map_err(|error| Error::internal(format!("encode raft log records: {error}")))?;
         let mut frame = frame::seal(
             &self.keys,
-            segment.key_id,
+            self.keys.current_key_id(),
             &segment.name,
             self.next_frame,
             &body,
@@ -369,8 +367,7 @@ impl Replay {
                 "{file} is larger than {MAX_SEGMENT_BYTES} bytes"
             )));
         }
-        let key = self.log.keys.current_key_id();
-        self.log.segments.push_back(Segment::new(number, key));
+        self.log.segments.push_back(Segment::new(number));
         let mut offset = 0;
         while bytes[offset..].iter().any(|byte| *byte != 0) {
             let rest = &bytes[offset..];

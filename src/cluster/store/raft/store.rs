@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::Store;
 use crate::disk::{Directory, Disk};
-use crate::keys::Keyring;
+use crate::keys::{Keyring, SecretKey, finish_rotation};
 use crate::metrics;
 use crate::model::{
     CommitResult, Consistency, GetResult, IndexHint, Key, Listing, Range, Revision, Transaction,
@@ -61,6 +61,7 @@ pub struct RaftStore(Arc<Inner>);
 struct Inner {
     raft: Raft,
     log: LogStore,
+    keys: Arc<Keyring>,
     state_machine: StateMachine,
     rpc: RpcClient,
     handler: RpcHandler,
@@ -85,11 +86,13 @@ impl RaftStore {
     pub async fn open(options: Options, transport: Arc<dyn Transport>) -> Result<Self> {
         let disk = Directory::open_locked(&options.directory).await?;
         recovery::claim_directory(&options)?;
+        let keyring_path = options.directory.join("keys");
         let keys = if disk.list()?.iter().any(|name| name.starts_with("log-")) {
             recovery::existing_keys(&options.directory, &options.key)?
         } else {
-            Keyring::open(&options.directory.join("keys"), &options.key)?
+            Keyring::open(&keyring_path, &options.key)?
         };
+        finish_rotation(&keyring_path, &options.key.read()?)?;
         Self::start(
             options,
             transport,
@@ -112,7 +115,7 @@ impl RaftStore {
         let cache = LogCache::from_wal(&contents)?;
         let writer = writer(wal)?;
         let failure = writer.failure();
-        let state_machine = StateMachine::new(disk, keys, options.limits);
+        let state_machine = StateMachine::new(disk, keys.clone(), options.limits);
         let rpc = RpcClient::new(transport, options.cluster);
         let config = options.config().validate();
         let config = config.map_err(|error| Error::invalid(error.to_string()))?;
@@ -164,6 +167,7 @@ impl RaftStore {
         Ok(Self(Arc::new(Inner {
             raft,
             log,
+            keys,
             state_machine,
             rpc,
             handler,
@@ -275,6 +279,18 @@ impl RaftStore {
         self.read_barrier().await?;
         let map = self.0.state_machine.map().read(crate::map::Map::clone);
         Backup::new(self.0.state_machine.state().to_image(map), key)
+    }
+
+    /// Encrypts all later writes of this member with a new data key, and replaces its `current` key-encryption key.
+    /// `commit` must store the new one atomically and durably; until it has, the store opens with the current one.
+    /// Blocks, and must not be called concurrently.
+    pub fn rotate_keys(
+        &self,
+        current: &SecretKey,
+        commit: impl FnOnce(SecretKey) -> Result<()>,
+    ) -> Result<()> {
+        let keyring_path = self.0.options.directory.join("keys");
+        self.0.keys.rotate(&keyring_path, current, commit)
     }
 
     pub fn cluster(&self) -> ClusterId {
