@@ -1,9 +1,14 @@
-//! Tests what a user with the `edit` role in one namespace can and cannot affect. `boundary.txt` uses the
-//! helpers of `project`.
+//! Tests what a user with the `edit` role in one namespace can and cannot affect. `boundary.txt` and
+//! `credentials.txt` use the helpers of `project`.
 
 #[test]
 fn names_networks_and_ports_have_owners() {
     super::project::host("../namespaces/boundary");
+}
+
+#[test]
+fn a_credential_leaves_no_access_behind() {
+    super::project::host("../namespaces/credentials");
 }
 
 #[test]

@@ -14,6 +14,7 @@ use orc_commands::cluster_port;
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::render::document;
 use orc_deploy::connection::Connection;
+use orc_deploy::protection::environment::ask;
 use orc_deploy::scoped::leftovers;
 use orc_host::swarm::LocalState;
 use orc_kube::credentials::MAX_LIFETIME;
@@ -49,6 +50,9 @@ pub(super) struct Config {
     /// Validity of the certificate, from 1h to 8760h [default: 720h with --for, otherwise 8760h]
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
     expires: Option<Duration>,
+    /// Do not ask if a new namespace inherits the revisions, backup settings or volumes of an earlier project
+    #[arg(short, long, requires = "scope")]
+    yes: bool,
     // Arguments as in `orc kube config get-contexts` select kubectl's `config` command.
     #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<OsString>,
@@ -126,7 +130,11 @@ impl Config {
                 let objects = flags.require(session).await?.objects;
                 if let Some(namespace) = &self.scope {
                     let manager = source.is_local.then_some(session as &dyn Connection);
-                    leftovers::warn(&*objects, manager, namespace).await;
+                    match leftovers::describe(&*objects, manager, namespace).await {
+                        Some(text) if self.yes => out::warning(&text),
+                        Some(text) => ask(&text).await?,
+                        None => {}
+                    }
                 }
                 let (credentials, id) = grant.issue(&*objects).await?;
                 renamed["users"] = serde_json::json!([{ "name": self.name, "user": credentials }]);

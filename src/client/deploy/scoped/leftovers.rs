@@ -7,36 +7,32 @@ use orc_kube::kinds::{NAMESPACE, SECRET};
 use orc_kube::{ListOptions, Objects, Scope, Target};
 use orc_swarm::keys::NAME;
 use orc_swarm::ownership::{is_stack_of, namespaces_of};
-use orc_terminal::out;
 
 use crate::connection::Connection;
 
-/// Does nothing if the namespace exists. Only a `manager` of the cluster knows backup policies and volumes.
-pub async fn warn(objects: &dyn Objects, manager: Option<&dyn Connection>, namespace: &str) {
+/// Describes what the namespace would inherit, unless it exists. Only a `manager` of the cluster knows backup policies
+/// and volumes.
+pub async fn describe(
+    objects: &dyn Objects,
+    manager: Option<&dyn Connection>,
+    namespace: &str,
+) -> Option<String> {
     let target = Target::new(&NAMESPACE, "", namespace);
     if namespace.is_empty() || objects.get(&target, "").await.is_ok() {
-        return;
+        return None;
     }
     let mut results = vec![histories(objects, namespace).await];
     if let Some(manager) = manager {
         results.push(policies(manager, namespace).await);
         results.push(volumes(manager, namespace).await);
     }
-    let mut found = Vec::new();
-    for result in results {
-        match result {
-            Ok(names) => found.extend(names),
-            Err(error) => out::warning(&format!(
-                "cannot check what namespace {namespace} inherits: {error}"
-            )),
-        }
-    }
-    if !found.is_empty() {
-        out::warning(&format!(
-            "the new namespace {namespace} inherits from an earlier project: {}. If this file is for another team, remove these first, or revoke it and choose another --scope",
-            found.join(", ")
-        ));
-    }
+    let unknown = |error| vec![format!("data that cannot be listed ({error})")];
+    let found = results.into_iter();
+    let found = Vec::from_iter(found.flat_map(|result| result.unwrap_or_else(unknown)));
+    (!found.is_empty()).then(|| format!(
+        "the new namespace {namespace} inherits from an earlier project: {}. For another team, remove these first or choose another --scope. The same team can keep them",
+        found.join(", ")
+    ))
 }
 
 async fn histories(objects: &dyn Objects, namespace: &str) -> Result<Vec<String>> {
