@@ -37,8 +37,8 @@ const CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 pub(crate) enum Decision {
     Respond(Response<ResponseBody>),
     Forward(Arc<Route>, OutboundRequest),
-    /// The inner decision applies once the request is authenticated.
-    Authenticate(Arc<Route>, Box<(OriginalRequest, Decision)>),
+    /// The inner decision applies once the request is authenticated for each of these routes.
+    Authenticate(Vec<(Arc<Route>, OriginalRequest)>, Box<Decision>),
 }
 
 /// The request's authority (RFC 9112, section 3.2). Only HTTP/1.0 may have none.
@@ -137,6 +137,18 @@ pub(crate) fn decide(
         &client.listener
     };
     let route = find_route(table, listener, origin, &name, &attributes);
+    let mut others = find_protected(table, listener, origin, &name, &attributes, &path)
+        .ok_or(StatusCode::BAD_REQUEST)?;
+    // Redirecting a client that already uses HTTPS would be a loop.
+    let is_secured = |route: &Route| {
+        origin.is_https && route.upgrades_to_https() && !route.spec.backends.is_empty()
+    };
+    // Credentials are requested only after the redirect to HTTPS.
+    let needs_https = |route: &Route| route.upgrades_to_https() && !is_secured(route);
+    let route = route.map(|literal| {
+        let redirect = others.iter().copied().find(|other| needs_https(other));
+        redirect.unwrap_or(literal)
+    });
     let may_fail_over = table.federation.is_some()
         && !is_internal
         && route.is_some_and(|route| {
@@ -161,19 +173,17 @@ pub(crate) fn decide(
         exchange.span = Some(span(ids, &client, origin, route, &head, &name));
     }
 
-    if let Some(response) = check_access(exchange, route, origin, caller) {
+    others.retain(|other| !other.has_checks_of(route));
+    let checked = || others.iter().copied().chain([route]);
+    if let Some(response) = checked().find_map(|one| check_access(exchange, one, origin, caller)) {
         return Ok(Decision::Respond(response));
     }
-    // Redirecting a client that already uses HTTPS would be a loop.
-    let is_secured =
-        origin.is_https && route.upgrades_to_https() && !route.spec.backends.is_empty();
-    // Credentials are requested only after the redirect to HTTPS.
-    let auth = route
-        .auth
-        .as_ref()
-        .filter(|_| is_secured || !route.upgrades_to_https());
-    if let Some(response) =
-        auth.and_then(|auth| admission::check_certificate(auth, &client, &name, &mut head.headers))
+    let auths = || {
+        let ready = checked().filter(|_| !needs_https(route));
+        ready.filter_map(|one| Some((one, one.auth.as_ref()?)))
+    };
+    if let Some(response) = auths()
+        .find_map(|(_, auth)| admission::check_certificate(auth, &client, &name, &mut head.headers))
     {
         return Ok(Decision::Respond(response));
     }
@@ -192,18 +202,21 @@ pub(crate) fn decide(
     if filters.compress && head.method != Method::HEAD {
         exchange.coding = Coding::accepted(&head.headers);
     }
-    let original = auth
-        .filter(|auth| auth.passwords.is_some() || auth.authorizer.is_some())
-        .filter(|auth| {
-            !admission::check_exemption(&route.spec.access, auth, origin.ip, &mut head.headers)
-        })
-        .map(|_| OriginalRequest {
-            method: head.method.clone(),
-            target: with_query(&path.normalized, &uri),
-            headers: with_credentials(&head.headers),
-        });
+    let mut logins = Vec::new();
+    for (one, auth) in auths() {
+        if (auth.passwords.is_some() || auth.authorizer.is_some())
+            && !admission::check_exemption(&one.spec.access, auth, origin.ip, &mut head.headers)
+        {
+            let original = OriginalRequest {
+                method: head.method.clone(),
+                target: with_query(&path.normalized, &uri),
+                headers: with_credentials(&head.headers),
+            };
+            logins.push((one.clone(), original));
+        }
+    }
     let target = target(route, &path, &uri)?;
-    let decision = match filters.redirect.as_ref().filter(|_| !is_secured) {
+    let decision = match filters.redirect.as_ref().filter(|_| !is_secured(route)) {
         Some(spec) => Decision::Respond(
             redirect(spec, &client, origin, (host, port), &target)
                 .ok_or(StatusCode::BAD_REQUEST)?,
@@ -229,9 +242,10 @@ pub(crate) fn decide(
             Decision::Forward(route.clone(), request)
         }
     };
-    Ok(match original {
-        Some(original) => Decision::Authenticate(route.clone(), Box::new((original, decision))),
-        None => decision,
+    Ok(if logins.is_empty() {
+        decision
+    } else {
+        Decision::Authenticate(logins, Box::new(decision))
     })
 }
 
@@ -283,6 +297,31 @@ fn find_route<'a>(
             .filter(|route| route.upgrades_to_https())
             .or(direct),
         _ => direct,
+    }
+}
+
+/// [`Table::find_protected`], among the routes that [`find_route`] chooses from.
+fn find_protected<'a>(
+    table: &'a Table,
+    listener: &ListenerKind,
+    origin: Origin,
+    host: &str,
+    attributes: &RequestAttributes<'_>,
+    path: &Path<'_>,
+) -> Option<Vec<&'a Arc<Route>>> {
+    let find = |listener: &ListenerKind| table.find_protected(listener, host, attributes, path);
+    match (listener, origin.is_https) {
+        (ListenerKind::Http, true) | (ListenerKind::Https, false) => {
+            let (mut found, mut plain) = (find(&ListenerKind::Https)?, find(&ListenerKind::Http)?);
+            if origin.is_https {
+                plain.retain(|route| !found.iter().any(|secure| secure.has_checks_of(route)));
+            } else {
+                plain.retain(|route| route.upgrades_to_https());
+            }
+            found.extend(plain);
+            Some(found)
+        }
+        _ => find(listener),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Serves one request: executes its routing decision and sends the response.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use hyper::body::{Body as _, Incoming};
@@ -29,9 +30,9 @@ pub(crate) async fn handle(
     let mut is_read = request.is_end_stream();
     let mut table = exchange.client.state.table();
     let mut decision = decide(&mut exchange, &table, request, upgrade.is_some());
-    if let Ok(Decision::Authenticate(route, pending)) = decision {
+    if let Ok(Decision::Authenticate(logins, pending)) = decision {
         drop(table);
-        decision = Ok(Box::pin(authenticate(&mut exchange, &route, *pending)).await);
+        decision = Ok(Box::pin(authenticate(&mut exchange, &logins, *pending)).await);
         table = exchange.client.state.table();
     }
     let mut response = match decision {
@@ -89,19 +90,23 @@ pub(crate) async fn handle(
 
 async fn authenticate(
     exchange: &mut Exchange,
-    route: &Route,
-    (original, mut decision): (OriginalRequest, Decision),
+    logins: &[(Arc<Route>, OriginalRequest)],
+    mut decision: Decision,
 ) -> Decision {
-    let Some(auth) = &route.auth else {
-        return decision;
-    };
     let mut unused = HeaderMap::new();
     let headers = match &mut decision {
         Decision::Forward(_, request) => &mut request.headers,
         _ => &mut unused,
     };
-    let rejection = admission::authenticate(auth, exchange, &original, headers).await;
-    rejection.map_or(decision, Decision::Respond)
+    for (route, original) in logins {
+        if let Some(auth) = &route.auth
+            && let Some(rejection) =
+                admission::authenticate(auth, exchange, original, headers).await
+        {
+            return Decision::Respond(rejection);
+        }
+    }
+    decision
 }
 
 /// Responds to a request that the route's backends could not serve.

@@ -47,6 +47,7 @@ mod ports;
 mod privileges;
 mod process;
 mod protocol;
+mod readings;
 mod replay;
 mod response;
 mod route;

@@ -8,6 +8,7 @@ use hyper::header::HeaderName;
 use hyper::{HeaderMap, Method};
 use orc_base::error::excerpt;
 use orc_base::{Error, Result};
+use orc_host::ingress::access::Access;
 use orc_host::ingress::table::{self as spec, Backend, Fallback, PathMatch, TextMatch};
 use parking_lot::Mutex;
 use regex_lite::Regex;
@@ -17,6 +18,7 @@ use crate::filters::{self, Filters};
 use crate::limit::Limiter;
 use crate::metrics::Metrics;
 use crate::path::{Path, strip_segments};
+use crate::readings::{Folded, FoldedPattern};
 
 /// The state shared by all routes with the same name.
 #[derive(Default)]
@@ -30,7 +32,11 @@ pub(crate) struct Route {
     pub(crate) shared: Arc<SharedRouteState>,
     pub(crate) filters: Filters,
     pub(crate) auth: Option<RouteAuth>,
+    /// Whether it restricts who may send a request.
+    pub(crate) is_protected: bool,
     path: Pattern,
+    /// `None` if only the literal path can match.
+    folded_path: Option<FoldedPattern>,
     headers: Vec<(HeaderName, Pattern)>,
     query: Vec<(String, Pattern)>,
     /// The current weights of the smooth weighted round robin.
@@ -139,12 +145,18 @@ impl Route {
             Pattern::Exact(prefix) | Pattern::Prefix(prefix) => Some(prefix.trim_end_matches('/')),
             Pattern::Regex(_) => None,
         };
+        let restrictions = Access {
+            max_body_bytes: None,
+            ..spec.access.clone()
+        };
         Ok(Self {
             spec: spec.clone(),
             shared,
             filters: Filters::new(&spec.filters, prefix)?,
             auth: RouteAuth::new(&spec.access)?,
+            is_protected: !restrictions.is_open() || spec.policy.allow.is_some(),
             path,
+            folded_path: FoldedPattern::new(&spec.matcher.path),
             headers: (spec.matcher.headers.iter())
                 .map(|(name, value)| Ok((filters::header_name(name)?, Pattern::text(value)?)))
                 .collect::<Result<_>>()?,
@@ -193,6 +205,10 @@ impl Route {
             && self.spec.matcher.method.is_none()
             && self.headers.is_empty()
             && self.query.is_empty()
+    }
+
+    pub(crate) fn has_checks_of(&self, other: &Self) -> bool {
+        self.spec.access == other.spec.access && self.spec.policy.allow == other.spec.policy.allow
     }
 
     /// Whether it only redirects to the same URL with HTTPS.
@@ -248,6 +264,22 @@ impl Route {
     }
 
     pub(crate) fn matches(&self, request: &RequestAttributes<'_>) -> bool {
+        self.path.matches(request.path) && self.matches_except_path(request)
+    }
+
+    pub(crate) fn matches_some_reading(&self, path: &Path<'_>, folded: &Folded) -> bool {
+        let pattern = self.folded_path.as_ref();
+        pattern.is_some_and(|pattern| pattern.may_match(path, folded))
+    }
+
+    pub(crate) fn matches_every_reading(&self, path: &Path<'_>, folded: &Folded) -> bool {
+        let pattern = self.folded_path.as_ref();
+        self.path.matches(&path.normalized)
+            && self.path.matches(path.for_matching())
+            && pattern.is_some_and(|pattern| pattern.matches(folded))
+    }
+
+    pub(crate) fn matches_except_path(&self, request: &RequestAttributes<'_>) -> bool {
         let has_header = |(name, pattern): &(HeaderName, Pattern)| {
             let mut values = request.headers.get_all(name).iter();
             values.any(|value| pattern.matches(&String::from_utf8_lossy(value.as_bytes())))
@@ -259,8 +291,7 @@ impl Route {
             first.is_some_and(|(_, value)| pattern.matches(&value))
         };
         let method = self.spec.matcher.method.as_deref();
-        self.path.matches(request.path)
-            && self.listens_on(request.local)
+        self.listens_on(request.local)
             && method.is_none_or(|method| method == request.method)
             && self.headers.iter().all(has_header)
             && self.query.iter().all(has_parameter)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use orc_base::Result;
@@ -23,6 +23,8 @@ use crate::client_certificate::handshake_verifier;
 use crate::endpoint::Endpoint;
 use crate::identity::IdentityHeaders;
 use crate::otlp;
+use crate::path::Path;
+use crate::readings::Folded;
 use crate::route::{RequestAttributes, Route, SharedRouteState};
 use crate::tls::Certificates;
 use crate::upstream::Upstream;
@@ -31,6 +33,8 @@ use crate::upstream::Upstream;
 pub(crate) struct Table {
     pub(crate) generation: u64,
     listeners: BTreeMap<ListenerKind, Hosts>,
+    /// The keys of [`Hosts`] on which the path can decide whether a request is checked.
+    partly_protected: BTreeMap<ListenerKind, HashSet<String>>,
     /// Metrics and rate limiters, by route name.
     pub(crate) route_states: BTreeMap<String, Arc<SharedRouteState>>,
     pub(crate) upstreams: HashMap<String, Arc<Upstream>>,
@@ -133,6 +137,15 @@ impl Table {
                 routes.or_default().push(route);
             }
         }
+        for (listener, hosts) in &self.listeners {
+            for (key, routes) in hosts {
+                if routes.iter().any(|route| route.is_protected) && !routes[0].matches_everything()
+                {
+                    let keys = self.partly_protected.entry(listener.clone());
+                    keys.or_default().insert(key.clone());
+                }
+            }
+        }
     }
 
     /// Reuses the upstream's connector, and thereby its connections, if its settings are unchanged.
@@ -217,12 +230,46 @@ impl Table {
         self.search(listener, host, |route| route.matches(request))
     }
 
+    /// The protected routes that a request is for if its path is [read](crate::readings) in another way than
+    /// [`find`](Self::find) does. `None` if a reading has a `..` segment.
+    pub(crate) fn find_protected(
+        &self,
+        listener: &ListenerKind,
+        host: &str,
+        request: &RequestAttributes<'_>,
+        path: &Path<'_>,
+    ) -> Option<Vec<&Arc<Route>>> {
+        let mut found = Vec::new();
+        let applies = |keys: &HashSet<String>| {
+            let wildcards = host.match_indices('.').map(|(start, _)| &host[start..]);
+            wildcards.chain([host, ""]).any(|key| keys.contains(key))
+        };
+        if !self.partly_protected.get(listener).is_some_and(applies) {
+            return Some(found);
+        }
+        let (folded, mut has_literal) = (Folded::new(path)?, false);
+        self.search(listener, host, |route| {
+            if !has_literal && route.matches(request) {
+                has_literal = true;
+            } else if route.is_protected
+                && route.matches_some_reading(path, &folded)
+                && route.matches_except_path(request)
+            {
+                found.push(route);
+            }
+            has_literal
+                && route.matches_every_reading(path, &folded)
+                && route.matches_except_path(request)
+        });
+        Some(found)
+    }
+
     /// Visits the routes that may serve `host` in order of precedence, until `accepts` returns `true`.
     fn search<'a>(
         &'a self,
         listener: &ListenerKind,
         host: &str,
-        mut accepts: impl FnMut(&'a Route) -> bool,
+        mut accepts: impl FnMut(&'a Arc<Route>) -> bool,
     ) -> Option<&'a Arc<Route>> {
         let hosts = self.listeners.get(listener)?;
         let mut first = |key: &str, deep: bool| {

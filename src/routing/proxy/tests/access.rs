@@ -322,3 +322,106 @@ async fn only_the_authentication_service_gets_proxy_authorization() {
         assert_eq!(reply.header("seen-proxy-authorization"), seen);
     }
 }
+
+/// Routes to one server, in order of precedence. Those marked `true` refuse the test's address.
+fn routes_with_refusals(paths: &[(PathMatch, bool)]) -> RouteTable {
+    let mut table = table(&[echo_server("a").address]);
+    table.routes.resize(paths.len(), table.routes[0].clone());
+    for (route, (path, refuses)) in table.routes.iter_mut().zip(paths) {
+        route.matcher.path = path.clone();
+        route.access.allow_from = refuses.then(Vec::new);
+    }
+    table
+}
+
+#[tokio::test]
+async fn a_protected_path_is_checked_under_every_reading() {
+    use PathMatch::{Exact, Prefix, Regex};
+    let root = |refuses| (Prefix("/".into()), refuses);
+    let proxy = Proxy::start(&table(&[])).await;
+    for (paths, refused, admitted) in [
+        (
+            vec![
+                (Prefix("/admin/public".into()), false),
+                (Prefix("/admin".into()), true),
+                root(false),
+            ],
+            r"/Admin /%41DMIN/x /admin;x /admin%3Bx/y /admin\x /admin%5cx /\admin /;x/admin /.;/admin /admin. /admin%20
+              /admin%00 /admin%3Fx /%2561dmin /adm%C4%B1n /;a%2Fb/admin /;a%252Fb%2Fadmin /admin;x/Public /admin/public%2Fx",
+            "/ /administrator /Admin.css /x/Admin /x;admin /x;a%2Fadmin /admin/public/X;y /admin/public/a%2Fb",
+        ),
+        (
+            vec![(Prefix("/Api/Keys".into()), true), root(false)],
+            r"/api/keys /API;v=1/keys /api\keys /api;a%2Fb/keys",
+            "/api /api/other",
+        ),
+        (
+            vec![(Exact("/metrics".into()), true), root(false)],
+            "/metrics/ /Metrics /metrics;x",
+            "/metrics/x",
+        ),
+        (
+            vec![(Regex("/v[12]/admin/.*".into()), true), root(false)],
+            "/V1/admin/x /v2;x/admin/ /v1/Admin/a%0Ab",
+            "/v3/admin/x",
+        ),
+        (
+            vec![
+                (Regex(r".*\.css".into()), false),
+                (Prefix("/public".into()), false),
+                root(true),
+            ],
+            "/public%2Fx /Public/x /admin;.css",
+            "/a.css /public /public/a%2Fb /public/A;b",
+        ),
+    ] {
+        proxy.configure(&routes_with_refusals(&paths)).await;
+        let dots =
+            r"/public/..;/admin /public/%252e%252e/admin /public/..%3B/admin /public/..%20/admin";
+        for (targets, status) in [(refused, " 403 "), (admitted, " 200 "), (dots, " 400 ")] {
+            for target in targets.split_whitespace() {
+                let head = proxy
+                    .send_raw(&format!("GET {target} HTTP/1.0\r\n\r\n"))
+                    .await;
+                assert!(head.contains(status), "{target}: {head}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn another_reading_adds_checks_and_keeps_the_route() {
+    let mut table = routes_with_refusals(&[
+        (PathMatch::Prefix("/admin".into()), false),
+        (PathMatch::Prefix("/".into()), false),
+    ]);
+    // The SHA-1 hash of `password`.
+    let hash = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=".to_owned();
+    table.routes[0].access.basic_auth = Some(BasicAuth {
+        realm: "admin".into(),
+        users: [("ann".into(), hash)].into(),
+    });
+    table.routes[0].backends.clear();
+    table.trusted_proxies = vec!["127.0.0.1".parse().unwrap()];
+    table.routes[1].access.deny_from = vec!["192.0.2.1".parse().unwrap()];
+    let proxy = Proxy::start(&table).await;
+    let login = ("authorization", "Basic YW5uOnBhc3N3b3Jk");
+    assert_eq!(proxy.get("/Admin").await.status, 401);
+    let reply = proxy.send(get("/Admin", &[login])).await;
+    assert_eq!(reply.status, 200);
+    assert_eq!(reply.header("seen-x-orc-user"), "ann");
+    let denied = get("/Admin", &[login, ("x-forwarded-for", "192.0.2.1")]);
+    assert_eq!(proxy.send(denied).await.status, 403);
+
+    // No password is requested over plain HTTP, and a client that a trusted proxy serves over HTTPS is not redirected.
+    table.routes[0].backends = table.routes[1].backends.clone();
+    table.routes[0].filters.redirect = Some(Redirect {
+        status: 308,
+        scheme: Some("https".into()),
+        ..Redirect::default()
+    });
+    proxy.configure(&table).await;
+    assert_eq!(proxy.get("/Admin").await.status, 308);
+    let secure = get("/Admin", &[("x-forwarded-proto", "https")]);
+    assert_eq!(proxy.send(secure).await.status, 401);
+}
