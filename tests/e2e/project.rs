@@ -214,6 +214,7 @@ transcripts! {
     verified_backups: host;
     editor_backups: host;
     interrupted_clone: host;
+    closed_namespace: host;
     hurried_restore: host;
     attributes: host, cluster;
     commands: host, cluster;

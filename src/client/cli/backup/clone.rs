@@ -11,7 +11,7 @@ use orc_compose::load::files::join;
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
 use orc_compose::record::Location;
-use orc_deploy::backup::namespace::NamespaceRestore;
+use orc_deploy::backup::namespace::{NamespaceRestore, Purpose};
 use orc_deploy::backup::restore::Restore;
 use orc_deploy::backup::{clone, environment, session};
 use orc_deploy::connection::Connection as _;
@@ -259,11 +259,14 @@ impl CloneProject {
 /// Copy a namespace with the data of its claims
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The clone has no Ingress, route, node port or host port, and its Jobs and CronJobs are suspended."
+    after_help = "The clone has no Ingress, route, node port, host port or way out, and its Jobs and CronJobs are suspended."
 )]
 pub(crate) struct CloneNamespace {
     #[command(flatten)]
     flags: CloneFlags,
+    /// Let the clone's pods connect to the outside, with the original's secrets
+    #[arg(long)]
+    allow_outbound: bool,
     /// Namespace to copy
     source: String,
     /// Name of the new namespace
@@ -287,7 +290,9 @@ impl CloneNamespace {
                 .await?;
             NamespaceRestore {
                 namespace: &self.name,
-                is_clone: true,
+                purpose: Purpose::Clone {
+                    allows_outbound: self.allow_outbound,
+                },
                 keeps_replaced: false,
                 force: false,
                 journal: None,

@@ -11,7 +11,7 @@ use orc_compose::model::Project;
 use orc_compose::model::protection::BACKUP;
 use orc_compose::record::Location;
 use orc_deploy::backup::in_place::{COMPOSE_FILES, Export, InPlace};
-use orc_deploy::backup::namespace::NamespaceRestore;
+use orc_deploy::backup::namespace::{NamespaceRestore, Purpose};
 use orc_deploy::backup::series::{self, RestoreJournal};
 use orc_deploy::backup::{editor, restore, session};
 use orc_deploy::connection::Connection as _;
@@ -313,7 +313,7 @@ impl Restore {
             Scope::Namespace(name) => {
                 NamespaceRestore {
                     namespace: &name.clone(),
-                    is_clone: false,
+                    purpose: Purpose::Restore,
                     keeps_replaced: !self.discard_replaced,
                     force: self.force,
                     journal,

@@ -13,6 +13,7 @@ mod isolation;
 pub mod namespace;
 mod namespace_guards;
 mod namespace_isolation;
+mod namespace_outbound;
 mod namespace_preflight;
 mod namespace_volumes;
 mod objects;

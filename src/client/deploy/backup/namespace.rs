@@ -16,6 +16,7 @@ use serde_json::Value;
 use crate::backup::claims::MountedClaims;
 use crate::backup::namespace_guards::{Existing, outside_addresses, reason_to_skip};
 use crate::backup::namespace_isolation::isolate;
+use crate::backup::namespace_outbound;
 use crate::backup::namespace_preflight::{self, workloads};
 use crate::backup::objects::{
     POLL_INTERVAL, TIMEOUT, builtin_target, create, exists, find, is_workload, pod_spec, pods,
@@ -35,9 +36,15 @@ const ROUTE_KINDS: [&str; 7] = [
     "UDPRoute",
 ];
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    Restore,
+    Clone { allows_outbound: bool },
+}
+
 pub struct NamespaceRestore<'a> {
     pub namespace: &'a str,
-    pub is_clone: bool,
+    pub purpose: Purpose,
     pub force: bool,
     pub keeps_replaced: bool,
     /// `None` for a clone.
@@ -60,6 +67,15 @@ impl NamespaceRestore<'_> {
         objects = self
             .without_guards(&*api, objects, has_objects, &session.manifest.objects)
             .await?;
+        if let Purpose::Clone { allows_outbound } = self.purpose {
+            if allows_outbound {
+                namespace_outbound::open(&mut objects);
+            } else {
+                for note in namespace_outbound::close(&mut objects, namespace)? {
+                    out::note(&format!("In the clone, {note}"));
+                }
+            }
+        }
         let record = async |phase| match &self.journal {
             Some(journal) => journal.record(connection, true, phase).await,
             None => Ok(()),
@@ -102,15 +118,22 @@ impl NamespaceRestore<'_> {
         self.set_aside(connection, &*api, replaced).await;
         let mut errors = Vec::new();
         for object in objects {
-            let (title, is_storage) = (title(&object), is_storage(&object));
+            let title = title(&object);
+            // No workload may start without its data, or in a clone that is still open.
+            let is_required =
+                is_storage(&object) || self.is_clone() && namespace_outbound::is_policy(&object);
             match create(&*api, object).await.context(|| title.clone()) {
                 Ok(()) => out::note(&format!("{title} applied")),
-                Err(error) if is_storage => return Err(error),
+                Err(error) if is_required => return Err(error),
                 Err(error) => errors.push(error),
             }
         }
         record(Phase::Done).await?;
         Error::all(errors)
+    }
+
+    pub(super) fn is_clone(&self) -> bool {
+        self.purpose != Purpose::Restore
     }
 
     async fn without_guards(
@@ -173,7 +196,7 @@ impl NamespaceRestore<'_> {
         let mut existing = Vec::new();
         for object in objects {
             // Every namespace has this account.
-            let matters = if self.is_clone {
+            let matters = if self.is_clone() {
                 object["kind"] == NAMESPACE.kind
             } else {
                 object["metadata"].get("namespace").is_some()
@@ -186,7 +209,7 @@ impl NamespaceRestore<'_> {
                 existing.push(title(object));
             }
         }
-        match (existing.is_empty() || self.force, self.is_clone) {
+        match (existing.is_empty() || self.force, self.is_clone()) {
             (true, _) => Ok(!existing.is_empty()),
             (false, true) => Err(Error::conflict(format!(
                 "namespace {} already exists",
@@ -256,21 +279,21 @@ impl NamespaceRestore<'_> {
         {
             subject["namespace"] = self.namespace.into();
         }
-        if self.is_clone && ROUTE_KINDS.contains(&kind.as_str()) {
+        if self.is_clone() && ROUTE_KINDS.contains(&kind.as_str()) {
             out::note(&format!(
                 "{} is left out, because it would take over host names or ports",
                 title(&object)
             ));
             return None;
         }
-        if self.is_clone && matches!(&*kind, "Endpoints" | "EndpointSlice") {
+        if self.is_clone() && matches!(&*kind, "Endpoints" | "EndpointSlice") {
             out::note(&format!(
                 "{} is left out, because it could reach the original",
                 title(&object)
             ));
             return None;
         }
-        if self.is_clone {
+        if self.is_clone() {
             for access in isolate(&kind, &mut object) {
                 out::note(&escape::line(&format!(
                     "{}: {access} is left out, because it could reach the original",

@@ -110,7 +110,7 @@ impl NamespaceRestore<'_> {
                 )));
             }
             let (Some(item), Some(mut volume)) = (item_of(original), volume.cloned()) else {
-                if self.is_clone {
+                if self.is_clone() {
                     unbind(&mut claim);
                 } else if let Some(mut volume) = volume.cloned()
                     && !exists(api, &Target::new(&PERSISTENT_VOLUME, "", old)).await?
@@ -142,7 +142,7 @@ impl NamespaceRestore<'_> {
             }
             let node = choose_node(&allowed, former, &local);
             volumes.claims.push(name.into());
-            if self.is_clone || volume["spec"]["csi"]["driver"] == LOCAL_PROVISIONER {
+            if self.is_clone() || volume["spec"]["csi"]["driver"] == LOCAL_PROVISIONER {
                 let new = format!("pvc-{:.32}", Id::random().as_str());
                 bind_locally(&mut claim, &mut volume, &new, &node);
                 objects.extend([volume, claim]);
