@@ -276,6 +276,7 @@ transcripts! {
     service_names: host, cluster;
     unreadable_image: host;
     copies: cluster;
+    private_images: cluster;
     pulled: host, cluster;
     directories: cluster;
     schedule: host, cluster;

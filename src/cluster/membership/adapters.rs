@@ -1,5 +1,4 @@
-//! Adapters that every node uses to connect the agent and the node client to the API, to other nodes and to
-//! the local image store.
+//! Adapters that every node uses to connect the agent and the node client to the API and to other nodes.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -8,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
-use orc_apiserver::node_rpc::{AddressResolver, Images, NodeClient};
+use orc_apiserver::node_rpc::{AddressResolver, NodeClient};
 use orc_base::{Context as _, Error, Result};
 use orc_docker_api::client::Dial;
 use orc_engine::Engine;
@@ -21,10 +20,9 @@ use orc_kube::node_keys;
 use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::pki::workload::SigningRequest;
 use orc_kube::remote::{Member, RemoteObjects};
-use orc_kube::streams::LogStream;
 use orc_kube::withdrawal::Withdrawal;
 use orc_kube::{Object, Objects, Target};
-use orc_kubelet::{Agent, Peers};
+use orc_kubelet::Peers;
 
 use crate::record::Identity;
 use crate::withdrawal_client::WithdrawalClient;
@@ -48,23 +46,6 @@ impl AddressResolver for NodeResolver {
         }
         let found = self.0.get(&Target::new(&NODE, "", node), "0").await?;
         address(&found).ok_or_else(|| Error::unavailable("the node's address is unknown"))
-    }
-}
-
-/// Serves this host's images to other nodes.
-pub(crate) struct LocalImages {
-    pub(crate) engine: Arc<Engine>,
-    pub(crate) agent: Arc<Agent>,
-}
-
-#[async_trait]
-impl Images for LocalImages {
-    async fn image(&self, name: &str, present: &[String]) -> Result<LogStream> {
-        self.engine.save_for_peer(name, present).await
-    }
-
-    async fn referral(&self, name: &str, caller: &str) -> Result<Option<String>> {
-        self.agent.image_referral(name, caller).await
     }
 }
 

@@ -26,6 +26,7 @@ use orc_store::{ClusterId, KeySource, Options, RaftStore, Store, Timing};
 use rustix::fs::FallocateFlags;
 
 use crate::metrics;
+use crate::prefetches::Prefetches;
 use crate::record::Identity;
 use crate::session::JobSlot;
 use crate::withdrawal::ProxyEndpoints;
@@ -66,6 +67,7 @@ pub(crate) struct Manager {
     pub(crate) objects: Arc<LocalObjects>,
     pub(crate) proxy_ports: [u16; 2],
     jobs: JobSlot,
+    pub(crate) prefetches: Prefetches,
     pub(crate) adapters: Arc<[Arc<dyn Adapter>]>,
 }
 
@@ -113,6 +115,7 @@ impl Manager {
             store,
             proxy_ports: manager_options.proxy_ports,
             jobs: manager_options.jobs.clone(),
+            prefetches: Prefetches::default(),
         })
     }
 

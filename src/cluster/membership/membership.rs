@@ -558,7 +558,9 @@ impl Membership for Member {
         if node.is_empty() {
             return self.agent().await?.prefetch_image(name).await;
         }
-        let (node_client, node) = (self.manager_context().await?.node_client, node.to_owned());
+        let context = self.manager_context().await?;
+        let _permission = context.manager.prefetches.add(node, name);
+        let (node_client, node) = (context.node_client, node.to_owned());
         Client::with_dialer(RemoteDaemon { node_client, node })
             .prefetch_image(name, "")
             .await

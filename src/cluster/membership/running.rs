@@ -32,13 +32,14 @@ use orc_volumes::Volumes;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use crate::adapters::{AgentPeers, LocalImages, NodeResolver, api_endpoints, failover_timeout};
+use crate::adapters::{AgentPeers, NodeResolver, api_endpoints, failover_timeout};
 use crate::addresses::is_local;
 use crate::kubelet;
 use crate::listeners::{self, Listeners};
 use crate::manager::Manager;
 use crate::manager_context::ManagerContext;
 use crate::node_watch::NodeWatcher;
+use crate::peer_images::LocalImages;
 use crate::peers::Peers;
 use crate::record::Identity;
 use crate::task_logs::{self, LogCollector};
@@ -198,11 +199,17 @@ impl RunningNode {
                 .is_some()
                 .then(|| Collector::new(Arc::new(peers.clone()))),
         };
+        let images = LocalImages {
+            engine: engine.clone(),
+            agent: agent.clone(),
+            identity: identity.clone(),
+            node_client: node_client.clone(),
+            manager: manager.clone(),
+        };
         let [rpc, kubelet_api] = node_handlers(
             &identity,
             manager.as_ref(),
-            agent.clone(),
-            engine,
+            images,
             socket,
             &api,
             withdrawals,
@@ -415,12 +422,12 @@ fn announcement_handler(identity: &Arc<Identity>, api: &Arc<RemoteObjects>) -> R
 fn node_handlers(
     identity: &Identity,
     manager: Option<&Manager>,
-    agent: Arc<Agent>,
-    engine: &Arc<Engine>,
+    images: LocalImages,
     socket: &Path,
     api: &Arc<RemoteObjects>,
     withdrawals: Responder,
 ) -> Result<[AlpnHandler; 2]> {
+    let LocalImages { engine, agent, .. } = &images;
     let (node, clock) = (identity.record().node, identity.clock());
     let usage = Arc::new(crate::usage::UsageSampler::new(engine.clone()));
     let sources = kubelet::api::Sources {
@@ -454,10 +461,7 @@ fn node_handlers(
         tls: identity.server_tls(peer_check, ClientAuth::Required, protocols)?,
         handler: Arc::new(node_rpc::NodeServer {
             streams: agent.clone(),
-            images: Arc::new(LocalImages {
-                engine: engine.clone(),
-                agent,
-            }),
+            images: Arc::new(images),
             kubelet: endpoints,
             usage,
             socket: socket.to_owned(),

@@ -145,6 +145,13 @@ pub async fn read(objects: &dyn Objects, node: &str) -> Result<References> {
     Ok(references)
 }
 
+/// The images that a pod runs or mounts.
+pub(crate) fn pod_images(pod: &Object) -> impl Iterator<Item = String> + use<> {
+    let mut collector = Collector::default();
+    collector.add_pod(pod, &pod.clone().into_value(), "");
+    collector.references.images.into_iter()
+}
+
 /// Keeps the newest [`KEPT_REVISIONS`] of each workload, and all objects that are not a revision of one.
 fn without_old_revisions(mut objects: Vec<Object>) -> Vec<Object> {
     let revision = |object: &Object| match object.kind() {

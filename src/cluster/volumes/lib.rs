@@ -8,6 +8,7 @@ pub mod adopt;
 mod api;
 mod failover;
 mod fence;
+pub mod image_need;
 pub mod images;
 pub mod in_use;
 mod moving;

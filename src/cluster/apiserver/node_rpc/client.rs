@@ -75,6 +75,20 @@ impl NodeClient {
         Ok(name.map(|name| String::from_utf8_lossy(&name).into_owned()))
     }
 
+    /// Calls [`Images::check_need`](super::Images::check_need). A manager of 0.4.0 answers with `Unsupported`.
+    pub async fn check_image_need(
+        &self,
+        manager: &str,
+        names: &[String],
+        node: &str,
+    ) -> Result<()> {
+        let request = Request::ImageNeed {
+            names: names.to_vec(),
+            node: node.to_owned(),
+        };
+        read_ack(&mut self.send_request(manager, &request).await?).await
+    }
+
     /// The images and volumes that the cluster needs on this node, as JSON.
     pub async fn references(&self, manager: &str) -> Result<Vec<u8>> {
         let chunks = self.stream(manager, &Request::References).await?;

@@ -11,7 +11,8 @@
 //! ```
 //!
 //! Managers may make any call, because the API server has already authorized the user. Workers may only fetch
-//! images and the list of images and volumes that they must not prune, and wait for a pod's withdrawal.
+//! the images that they need and the list of images and volumes that they must not prune, ask which images another
+//! node needs, and wait for a pod's withdrawal.
 
 mod client;
 mod server;
@@ -51,6 +52,12 @@ const RESIZE: u64 = 4;
 pub trait Images: Send + Sync {
     /// Streams an image as a tar archive, without the blobs `present`. Fails with `NotFound` if it does not exist.
     async fn image(&self, name: &str, present: &[String]) -> Result<LogStream>;
+
+    /// Fails with `Denied` if the cluster has no reason to put the image on `worker`.
+    async fn authorize(&self, name: &str, worker: &str) -> Result<()>;
+
+    /// On a manager, fails with `Denied` unless `node` needs the image that has these names.
+    async fn check_need(&self, names: &[String], node: &str) -> Result<()>;
 
     /// Another node that `caller` should ask for an image, if this one has sent it often enough.
     async fn referral(&self, name: &str, caller: &str) -> Result<Option<String>>;
@@ -101,6 +108,10 @@ enum Request {
     },
     ImageReferral {
         name: String,
+    },
+    ImageNeed {
+        names: Vec<String>,
+        node: String,
     },
     References,
     /// Only the previous release sends this, for the path `metrics`.

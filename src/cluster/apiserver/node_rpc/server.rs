@@ -75,7 +75,7 @@ impl ConnectionHandler for NodeServer {
         let duplicate = TcpStream::from_std(duplicate.into())?;
         keep_alive(&duplicate)?;
         tokio::select! {
-            result = self.handle(&identity.node, request, stream) => result,
+            result = self.handle(&identity, request, stream) => result,
             _ = duplicate.ready(Interest::ERROR) => Ok(()),
             () = stop.wait() => Ok(()),
         }
@@ -86,6 +86,7 @@ fn authorize(caller: &NodeIdentity, request: &Request) -> Result<()> {
     match request {
         Request::Image { .. }
         | Request::ImageReferral { .. }
+        | Request::ImageNeed { .. }
         | Request::References
         | Request::ConfirmWithdrawal(_) => Ok(()),
         _ if caller.role == Role::Manager => Ok(()),
@@ -105,9 +106,9 @@ impl NodeServer {
 
     async fn handle(
         &self,
-        caller: &str,
+        caller: &NodeIdentity,
         request: Request,
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin,
+        mut stream: impl AsyncRead + AsyncWrite + Send + Unpin,
     ) -> Result<()> {
         let node = &*self.streams;
         match request {
@@ -129,19 +130,28 @@ impl NodeServer {
                 send_stream(stream, log).await
             }
             Request::Image { name, present } => {
+                if caller.role != Role::Manager
+                    && let Err(error) = self.images.authorize(&name, &caller.node).await
+                {
+                    return finish(&mut stream, Err(error)).await;
+                }
                 send_stream(stream, self.images.image(&name, &present).await).await
+            }
+            Request::ImageNeed { names, node } => {
+                let result = self.images.check_need(&names, &node).await;
+                finish(&mut stream, result.map(|()| 0)).await
             }
             Request::ImageReferral { name } => {
                 let node = self
                     .images
-                    .referral(&name, caller)
+                    .referral(&name, &caller.node)
                     .await
                     .map(|node| Bytes::from(node.unwrap_or_default()));
                 send_stream(stream, Ok(futures_util::stream::iter([node]).boxed())).await
             }
             Request::References => {
                 let json = match &self.references {
-                    Some(lookup) => lookup(caller.to_owned()).await.map(Bytes::from),
+                    Some(lookup) => lookup(caller.node.clone()).await.map(Bytes::from),
                     None => Err(Error::unavailable("the node is not a manager")),
                 };
                 send_stream(stream, Ok(futures_util::stream::iter([json]).boxed())).await

@@ -98,6 +98,17 @@ impl NodeStreams for Echo {
 
 #[async_trait]
 impl Images for Echo {
+    async fn authorize(&self, name: &str, worker: &str) -> Result<()> {
+        self.check_need(&[name.to_owned()], worker).await
+    }
+
+    async fn check_need(&self, names: &[String], node: &str) -> Result<()> {
+        if names == ["private"] {
+            return Err(Error::denied(format!("not for {node}")));
+        }
+        Ok(())
+    }
+
     async fn referral(&self, name: &str, caller: &str) -> Result<Option<String>> {
         Ok((name == "popular").then(|| format!("near-{caller}")))
     }
@@ -307,6 +318,8 @@ async fn errors_keep_their_kind_and_cause() {
     assert_eq!(denied.kind(), Kind::Denied);
     let absent = manager.daemon("n1").await.err().unwrap().to_string();
     assert!(absent.contains("connect to the node's daemon"), "{absent}");
+    let private = worker.image("n1", "private", Vec::new()).await;
+    assert_eq!(private.err().unwrap().kind(), orc_base::Kind::Denied);
     let missing = worker.image("n1", "nope", Vec::new()).await.err().unwrap();
     assert_eq!(missing.kind(), Kind::NotFound);
     for (name, expected) in [("popular", Some("near-w1")), ("large", None)] {
