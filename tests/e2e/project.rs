@@ -215,6 +215,7 @@ transcripts! {
     editor_backups: host;
     interrupted_clone: host;
     closed_namespace: host;
+    scoped_workloads: host;
     hurried_restore: host;
     attributes: host, cluster;
     commands: host, cluster;

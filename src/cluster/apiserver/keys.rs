@@ -112,7 +112,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
     (Setter::Writer, Impact::Cluster, "orc.dev/ingress orc.dev/own-namespace"),
     // Read only from the ClusterRoles that record credentials.
     (Setter::Writer, Impact::Cluster, "orc.dev/credential orc.dev/revoked orc.dev/suspended"),
-    // On a Role or RoleBinding. It only makes admission stricter.
+    // On a Role, RoleBinding, workload or pod. It only makes admission and nodes stricter.
     (Setter::Writer, Impact::Namespace, "orc.dev/scoped-writer"),
     // An attribute of a user in a SubjectAccessReview, which can only deny access.
     (Setter::Writer, Impact::Namespace, "orc.dev/issued"),

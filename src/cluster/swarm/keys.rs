@@ -18,6 +18,9 @@ use crate::depends_on::Dependency;
 /// The type of the Secret with a project's record, which also versions its format.
 pub const HISTORY_TYPE: &str = "orc.dev/compose-history.v1";
 
+/// The annotation on a role or role binding that a scoped user has written, and on a workload or pod for which one has
+/// named an image or a volume.
+pub const SCOPED_WRITER: &str = "orc.dev/scoped-writer";
 /// The annotation with the route that an Ingress was generated from.
 pub const MADE_FROM: &str = "orc.dev/made-from";
 /// The Docker service name, as a label on the workload, its Services and its pods. See `names::service_label`.

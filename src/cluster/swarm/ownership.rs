@@ -36,8 +36,14 @@ pub fn namespaces_of(name: &str) -> Vec<String> {
 
 /// Whether a Namespace enforces Pod Security. Any other's pods may read a node's disk anyway.
 pub fn is_confined(namespace: &Object) -> bool {
+    confines(namespace, false)
+}
+
+/// Whether a pod or workload of this Namespace is kept from other projects' images and volumes. Without a level, that
+/// depends on whether a scoped user has named its own.
+pub fn confines(namespace: &Object, is_scoped: bool) -> bool {
     let level = namespace.label("pod-security.kubernetes.io/enforce");
-    level.is_some_and(|level| level != "privileged")
+    level.map_or(is_scoped, |level| level != "privileged")
 }
 
 /// Whether a name fits this namespace and another.

@@ -9,7 +9,6 @@ use orc_host::volume::VolumeContent;
 use orc_kube::Target;
 use orc_kube::kinds::NODE;
 use orc_kube::pod_rules::is_static;
-use orc_reconcile::object::ResourceExt;
 use orc_reconcile::volume::inventory;
 use orc_reconcile::volume::mounts::may_have_volumes;
 use orc_volumes::adopt::check_host_project;
@@ -166,7 +165,7 @@ async fn create_and_start(
         // Fetches the images again, because no container protects a seed image from removal.
         mounted::fetch(&shared.images, &translated.spec.mounts).await?;
         if !is_static(&ctx.uid) {
-            owners::check(&shared.deps, desired.pod.namespace(), &translated.spec).await?;
+            owners::check(&shared.deps, &desired.pod, &translated.spec).await?;
         }
         mounted::seed(&*shared.deps.host, &name, &translated.spec.mounts).await?;
         let id = create_container(ctx, &name, &translated.spec).await?;

@@ -23,6 +23,7 @@ use orc_host::volume::project_files::{PathKind, is_cluster_image, is_project_vol
 use orc_host::volume::snapshot::Source;
 use orc_records::Daemon;
 
+use crate::inventory::guards;
 use crate::inventory::owners::{Boundary, NamedBy, released_image};
 use crate::inventory::volumes;
 
@@ -37,6 +38,8 @@ pub(crate) struct ProjectState<'a> {
     /// Filled by [`Self::describe`].
     pub(super) data: Inventory,
     boundary: Boundary,
+    /// The keys of the services for which a scoped user has named an image or a volume.
+    scoped: BTreeSet<String>,
     /// Only one of these two is filled.
     pub(super) host_volumes: BTreeMap<String, Volume>,
     pub(super) cluster_volumes: Vec<ClusterVolume>,
@@ -55,6 +58,7 @@ impl<'a> ProjectState<'a> {
             replicas: Replicas::new(),
             data: Inventory::default(),
             boundary: Boundary::default(),
+            scoped: BTreeSet::new(),
             host_volumes: BTreeMap::new(),
             cluster_volumes: Vec::new(),
         };
@@ -76,6 +80,11 @@ impl<'a> ProjectState<'a> {
                     service.spec.task.container.clone(),
                 );
             }
+            let scoped = guards::scoped_services(daemon, &project.name).await?;
+            state.scoped = scoped
+                .iter()
+                .map(|name| deployed.key(name).to_owned())
+                .collect();
             state.containers = task_containers::from_deployed(&deployed);
         } else {
             let observed = observe(&*daemon.host, &project.name).await?;
@@ -122,7 +131,7 @@ impl<'a> ProjectState<'a> {
     }
 
     pub(crate) async fn describe(&mut self, manifest: &mut Manifest) -> Result<()> {
-        self.boundary = Boundary::new(&manifest.objects);
+        self.boundary = Boundary::new(&manifest.objects, &self.specs, &self.scoped);
         self.cluster_volumes
             .retain(|copy| !self.boundary.refuses_volume(copy));
         let mut record = Record::default();

@@ -26,6 +26,7 @@ use crate::auth::rbac::Policy;
 use crate::keys::{self, Impact};
 use crate::local::admission::references::{self, PortKind, Reference};
 use crate::local::admission::request::{Plugin, Request};
+use crate::local::admission::scoped::is_scoped_without_level;
 
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 const IMAGE_ID_DIGITS: usize = 64;
@@ -295,7 +296,10 @@ impl OwnershipChecker<'_> {
             .namespaces
             .iter()
             .any(|item| item.name() == self.namespace && ownership::is_confined(item));
-        if !is_id || !is_confined || is_administrator(self.request).await? {
+        if !is_id
+            || !is_confined && !is_scoped_without_level(self.request, self.namespace).await?
+            || is_administrator(self.request).await?
+        {
             return Ok(false);
         }
         let reference = Reference::Image(name.to_owned());

@@ -25,6 +25,7 @@ mod request;
 mod resize;
 mod routes;
 mod scoped;
+mod scoped_workloads;
 mod service_account;
 mod storage;
 mod subjects;
@@ -54,6 +55,7 @@ const PLUGINS: &[&dyn Plugin] = &[
     &pod_security::PodSecurity,
     &pod_security::TemplateSecurity,
     &scoped::ScopedUsers,
+    &scoped_workloads::ScopedWorkloads,
     &ports::NodePorts,
     &boundary::NamespaceBoundary,
     &isolation::ServiceSysctls,

@@ -57,6 +57,18 @@ pub(super) fn collect(object: &Object) -> BTreeMap<Reference, String> {
     collector.found
 }
 
+/// The object's volumes, and its images under any kind of name.
+pub(super) fn images_and_volumes(object: &Object) -> BTreeSet<Reference> {
+    let mut collector = Collector {
+        includes_tags: true,
+        ..Collector::default()
+    };
+    collector.visit_object(object);
+    let all = collector.found.into_keys();
+    all.filter(|reference| matches!(reference, Reference::Image(_) | Reference::Volume(_)))
+        .collect()
+}
+
 /// The ports that a Service opens on the nodes, with their protocols.
 pub(super) fn node_ports(service: &Object) -> BTreeSet<(PortKind, u16, &str)> {
     let spec = service.get(&["spec"]);
@@ -87,6 +99,7 @@ pub(super) fn node_ports(service: &Object) -> BTreeSet<(PortKind, u16, &str)> {
 struct Collector {
     found: BTreeMap<Reference, String>,
     in_revision: bool,
+    includes_tags: bool,
 }
 
 #[derive(Deserialize)]
@@ -152,8 +165,10 @@ impl Collector {
     }
 
     fn visit_images<'a>(&mut self, key: &str, images: impl Iterator<Item = &'a str>) {
-        for image in images.filter(|image| is_cluster_image(image)) {
-            self.add(key, Reference::Image(image.into()));
+        for image in images {
+            if self.includes_tags || is_cluster_image(image) {
+                self.add(key, Reference::Image(image.into()));
+            }
         }
     }
 

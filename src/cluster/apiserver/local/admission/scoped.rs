@@ -18,10 +18,10 @@ use orc_kube::kinds::{
 };
 use orc_kube::pki::identity::ADMIN_GROUP;
 use orc_kube::user::User;
-use orc_kube::{ListOptions, Object, Result, Scope, Status, Target};
+use orc_kube::{ListOptions, Object, ObjectKind, Result, Scope, Status, Target};
 use orc_store::Consistency;
 use orc_swarm::identity::Identity;
-use orc_swarm::keys::{APPLIED, PREVIOUS};
+use orc_swarm::keys::{APPLIED, PREVIOUS, SCOPED_WRITER};
 use orc_swarm::lower::check::pod_template;
 use serde_json::Value;
 
@@ -32,15 +32,22 @@ use crate::local::admission::pod_security::{ENFORCE, is_same, violation};
 use crate::local::admission::references::Revision;
 use crate::local::admission::request::{Operation, Plugin, Request};
 
-/// On a Role or RoleBinding that a scoped user has written. Otherwise they could grant a service account their
-/// rights, delete their own binding, and go on with its token.
-const SCOPED_WRITER: &str = "orc.dev/scoped-writer";
 const BASELINE: Option<&str> = Some("baseline");
 const TEMPLATE_PATHS: [&[&str]; 3] = [
     &["spec", "template"],
     &["spec", "jobTemplate", "spec", "template"],
     // A ControllerRevision.
     &["data", "spec", "template"],
+];
+pub(super) const WORKLOADS: [&ObjectKind; 8] = [
+    &DEPLOYMENT,
+    &DAEMON_SET,
+    &STATEFUL_SET,
+    &CRON_JOB,
+    &JOB,
+    &REPLICA_SET,
+    &REPLICATION_CONTROLLER,
+    &POD,
 ];
 
 pub(super) struct ScopedUsers;
@@ -52,6 +59,7 @@ impl Plugin for ScopedUsers {
     }
 
     async fn mutate(&self, request: &Request<'_>, object: &mut Object) -> Result<()> {
+        // Otherwise they could grant a service account their rights, delete their own binding, and go on with its token.
         if [&ROLE, &ROLE_BINDING].contains(&request.kind)
             && is_scoped(request, object.namespace()).await?
         {
@@ -72,8 +80,7 @@ impl Plugin for ScopedUsers {
             return check_source(request, object).await;
         } else if let Some(violation) = added_violation(request.old, object)
             // With a level, Pod Security decides.
-            && level(request, namespace).await?.is_none()
-            && is_scoped(request, namespace).await?
+            && is_scoped_without_level(request, namespace).await?
         {
             return request.forbid(object, &refusal(&violation, namespace));
         }
@@ -108,16 +115,7 @@ async fn check_source(request: &Request<'_>, source: &Object) -> Result<()> {
     if request.old.is_some_and(has_same_data) || !is_restricted(request, namespace).await? {
         return Ok(());
     }
-    for kind in [
-        &DEPLOYMENT,
-        &DAEMON_SET,
-        &STATEFUL_SET,
-        &CRON_JOB,
-        &JOB,
-        &REPLICA_SET,
-        &REPLICATION_CONTROLLER,
-        &POD,
-    ] {
+    for kind in WORKLOADS {
         let all = request
             .cluster
             .list_stored(kind, namespace, Consistency::Latest);
@@ -211,6 +209,16 @@ async fn level(request: &Request<'_>, namespace: &str) -> Result<Option<String>>
 pub(super) fn ordinary_user<'r>(request: &Request<'r>) -> Option<&'r User> {
     let is_trusted = |user: &User| user.node().is_some() || user.is_in_group(ADMIN_GROUP);
     request.user.filter(|user| !is_trusted(user))
+}
+
+/// Whether a scoped user makes the request, in a namespace that has no level.
+pub(super) async fn is_scoped_without_level(
+    request: &Request<'_>,
+    namespace: &str,
+) -> Result<bool> {
+    Ok(ordinary_user(request).is_some()
+        && level(request, namespace).await?.is_none()
+        && is_scoped(request, namespace).await?)
 }
 
 async fn is_restricted(request: &Request<'_>, namespace: &str) -> Result<bool> {
