@@ -192,7 +192,7 @@ fn block_on(work: impl Future<Output = Result<()>>) -> Result<()> {
 }
 
 async fn serve(
-    options: orc_engine::Options,
+    mut options: orc_engine::Options,
     manager: orc_membership::ManagerOptions,
     ingress: ingress::Settings,
     alerts: Vec<orc_alerts::Webhook>,
@@ -204,6 +204,8 @@ async fn serve(
     let mut interrupt = signal(SignalKind::interrupt()).context(|| "listen for SIGINT")?;
     let (tag, shim_cgroup) = (options.net.table.clone(), options.shim_cgroup.clone());
     let proxies = options.registries.proxies.clone().or(&Proxies::from_env());
+    let opened_routes = Arc::new(tokio::sync::SetOnce::new());
+    options.before_start = Some(ingress::before_start(opened_routes.clone()));
     let engine = Engine::open(options).await?;
     let references = references::Sources::register(&engine);
     let audit = orc_membership::audit::sink(&manager.api);
@@ -218,6 +220,7 @@ async fn serve(
         engine.clone(),
     ));
     let ingress = ingress.open(&dirs, &tag, shim_cgroup, engine.clone(), member.clone());
+    let _ = opened_routes.set(Arc::downgrade(&ingress));
     // The routes own the member, which owns this lookup.
     let routes = Arc::downgrade(&ingress);
     proxy_endpoints.set(move || {

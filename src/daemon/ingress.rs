@@ -9,13 +9,14 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use clap::Args;
 use orc_base::clock::SystemClock;
 use orc_base::{Context as _, Error, Result, bridge_net, fs};
-use orc_engine::Engine;
+use orc_engine::{BeforeStart, Engine};
+use orc_host::container::origin::{PROJECT_LABELS, SERVICE_LABELS};
 use orc_host::ingress::policies::Delegation;
 use orc_host::ingress::table::ListenerKind;
 use orc_host::stream::Stream;
@@ -27,7 +28,7 @@ use orc_net::intercept::{InterceptedNetwork, Interceptor};
 use orc_registry::client::proxy;
 use orc_runtime::cgroup::{Cgroup, Layout};
 use serde_json::{Map, Value};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, SetOnce};
 
 const SELF_EXE: &str = "/proc/self/exe";
 
@@ -180,6 +181,23 @@ impl Settings {
         }
         ingress
     }
+}
+
+/// Holds a Compose container back until its internal routes protect it. After a boot, restart policies start it before
+/// the `routes` are open.
+pub(super) fn before_start(routes: Arc<SetOnce<Weak<HostIngress>>>) -> BeforeStart {
+    Box::new(move |labels| {
+        let names = [PROJECT_LABELS[0], SERVICE_LABELS[0]].map(|key| labels.get(key).cloned());
+        let routes = routes.clone();
+        Box::pin(async move {
+            if let [Some(project), Some(service)] = names
+                && let Some(routes) = routes.wait().await.upgrade()
+            {
+                routes.protect_replicas(&project, &service).await?;
+            }
+            Ok(())
+        })
+    })
 }
 
 struct Daemon {

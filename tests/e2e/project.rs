@@ -216,6 +216,7 @@ transcripts! {
     interrupted_clone: host;
     closed_namespace: host;
     scoped_workloads: host;
+    new_replicas: host;
     hurried_restore: host;
     attributes: host, cluster;
     commands: host, cluster;

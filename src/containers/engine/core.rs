@@ -30,7 +30,7 @@ use crate::container::handle::ContainerHandle;
 use crate::container::registry::Registry;
 use crate::image::pulls::PullTimes;
 use crate::network::networks::Networks;
-use crate::options::{HostChecks, IsolationOptions};
+use crate::options::{BeforeStart, HostChecks, IsolationOptions};
 use crate::sandbox::sandboxes::Sandboxes;
 use crate::state::records::NetworkRecord;
 use crate::state::store::Store;
@@ -102,6 +102,7 @@ pub(crate) struct Core {
     pub isolation: IsolationOptions,
     /// Additional checks for `orc doctor`.
     pub host_checks: HostChecks,
+    pub before_start: Option<BeforeStart>,
     /// The final stats of exited runs, queued until they are collected.
     pub final_stats: Mutex<VecDeque<ContainerStats>>,
     /// Queues work for the engine's loop.

@@ -42,7 +42,7 @@ use crate::image::conversion;
 use crate::image::pulls::PullTimes;
 use crate::network::networks::Networks;
 use crate::network::{cluster, connect, overlays};
-use crate::options::{DefaultLimits, HostChecks, IsolationOptions};
+use crate::options::{BeforeStart, DefaultLimits, HostChecks, IsolationOptions};
 use crate::sandbox::sandboxes::Sandboxes;
 use crate::state::recover::recover;
 use crate::state::store::Store;
@@ -85,6 +85,7 @@ pub struct Options {
     pub isolation: IsolationOptions,
     /// Additional checks for `orc doctor`.
     pub host_checks: HostChecks,
+    pub before_start: Option<BeforeStart>,
     pub clock: Arc<dyn Clock>,
 }
 
@@ -109,6 +110,7 @@ impl Options {
             cdi_spec_dirs: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
             isolation: IsolationOptions::default(),
             host_checks: Box::new(Vec::new),
+            before_start: None,
             clock: Arc::new(SystemClock),
         }
     }
@@ -245,6 +247,7 @@ impl Engine {
             cdi_spec_dirs: options.cdi_spec_dirs,
             isolation: options.isolation,
             host_checks: options.host_checks,
+            before_start: options.before_start,
             clock: options.clock,
             log_watcher: tails.clone(),
             builds: RunningBuilds::default(),

@@ -31,7 +31,7 @@ mod volume;
 pub use crate::config::api_socket::DOCKER_SOCKET_TARGET;
 pub use crate::container::log_changes::{LogChange, LogCursor};
 pub use crate::engine::{Engine, Options};
-pub use crate::options::{DefaultLimits, HostChecks, IsolationOptions};
+pub use crate::options::{BeforeStart, DefaultLimits, HostChecks, IsolationOptions};
 pub use crate::stdio::log_config::check_log_config;
 pub use crate::system::doctor::check_host;
 pub use crate::system::pod_files::{FileUsage, Footprint};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
 use orc_base::Result;
 use orc_host::container::Ulimit;
 use orc_host::system::doctor::Check;
@@ -55,3 +56,8 @@ pub struct IsolationOptions {
     /// External OCI runtimes, by name.
     pub runtimes: BTreeMap<String, OciRuntime>,
 }
+
+/// Called with the labels of a starting container that is in no pod, once it has its addresses. Its program waits for
+/// the result, and an error fails the start.
+pub type BeforeStart =
+    Box<dyn Fn(&BTreeMap<String, String>) -> BoxFuture<'static, Result<()>> + Send + Sync>;

@@ -11,6 +11,7 @@ use orc_image::image::Image;
 
 use crate::config::mounts;
 use crate::container::handle::ContainerHandle;
+use crate::container::lifecycle::Phase;
 use crate::container::start::etc_files_dir;
 use crate::container::{health, schedule};
 use crate::core::Core;
@@ -22,6 +23,9 @@ pub(crate) fn inspect(core: &Core, handle: &ContainerHandle) -> Container {
     let (record, state) = (handle.record(), handle.reported_state());
     let is_running = state.lifecycle.phase.is_running();
     let sandbox = state.sandbox.as_ref().filter(|_| is_running);
+    // The routes must know a starting container's addresses before its program runs.
+    let is_starting = matches!(handle.phase(), Phase::Starting { .. });
+    let attached = state.sandbox.as_ref().filter(|_| is_running || is_starting);
     // Missing before the first start, and under a shim of the previous release.
     let json_log = core
         .store
@@ -67,7 +71,7 @@ pub(crate) fn inspect(core: &Core, handle: &ContainerHandle) -> Container {
             .iter()
             .map(|mount| mounts::to_mount_point(mount, &core.volumes))
             .collect(),
-        endpoints: endpoints::container_endpoints(&record, sandbox),
+        endpoints: endpoints::container_endpoints(&record, attached),
         published: endpoints::published_ports(sandbox),
         log_path: json_log.unwrap_or_default().display().to_string(),
         cgroup: core.cgroup_of(&record.id),

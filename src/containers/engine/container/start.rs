@@ -394,6 +394,9 @@ async fn connect(
     if etc_files_dir(core, record)? == core.store.dirs().container(&record.id) {
         write_etc_files(core, record, sandbox.as_ref(), &hostname(record))?;
     }
+    if let (Some(before_start), None) = (&core.before_start, &record.sandbox) {
+        before_start(&record.effective.labels).await?;
+    }
     // Persist the network sandbox before the process that uses it runs.
     sandbox.map_or(Ok(()), |_| save_starting(core, container))
 }

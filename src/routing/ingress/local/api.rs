@@ -24,6 +24,8 @@ use crate::local::{names, ports};
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long a container that publishes a port of the names waits for the proxy to close it.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a starting replica waits for its protection. A stalled proxy is replaced within this time.
+const PROTECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[async_trait]
 impl Ingress for HostIngress {
@@ -298,6 +300,20 @@ impl HostIngress {
             let _ = tokio::time::timeout(RELEASE_TIMEOUT, release).await;
             self.changed.notify_one();
         }
+    }
+
+    /// If an internal route restricts the callers of a service, returns once that applies to its starting replicas.
+    pub async fn protect_replicas(&self, project: &str, service: &str) -> Result<()> {
+        let name = format!("{project}/{service}");
+        if !self.summary().restricted.contains(&name) {
+            return Ok(());
+        }
+        let protect = async { self.reconcile(&mut *self.state.lock().await, true).await };
+        let protected = tokio::time::timeout(PROTECT_TIMEOUT, protect).await;
+        self.changed.notify_one();
+        protected
+            .unwrap_or_else(|_| Err(Error::timeout("the proxy does not respond")))
+            .context(|| format!("apply the internal routes of service {name}"))
     }
 
     /// The IDs of the containers that were stopped for being idle and start on the next request.

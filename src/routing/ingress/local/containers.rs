@@ -295,6 +295,11 @@ pub(super) fn is_starting(container: &Container, now: Time) -> bool {
 
 /// Whether this container is a reason to serve its service's routes.
 pub(super) fn keeps_routes_active(container: &Container, now: Time) -> bool {
+    // Only a running or a starting container has an address.
+    let mut endpoints = container.endpoints.iter();
+    if endpoints.any(|endpoint| endpoint.address.is_some()) {
+        return true;
+    }
     let changed = container
         .state
         .exit()

@@ -7,11 +7,14 @@ use orc_host::ingress::{ClusterRoutes, RouteReport, STALLED_PROXY};
 
 use crate::local::proxy::Proxy;
 use crate::local::store::Records;
+use crate::local::view::parse_settings;
 
 #[derive(Default)]
 pub(super) struct Summary {
     /// The projects with routes on this host.
     pub(super) projects: BTreeSet<String>,
+    /// The services whose callers an internal route restricts, as `PROJECT/SERVICE`.
+    pub(super) restricted: BTreeSet<String>,
     /// The containers that were stopped for being idle.
     pub(super) idle: BTreeSet<String>,
     /// Why the stored routes are unreadable.
@@ -33,8 +36,20 @@ impl Summary {
         let projects = services().filter_map(|(name, _)| Some(name.split_once('/')?.0.to_owned()));
         let upstreams = proxy.table().unwrap_or(&cluster.table).upstreams.values();
         let routed = upstreams.flat_map(|upstream| &upstream.endpoints);
+        let mut restricted = BTreeSet::new();
+        for (name, record) in services() {
+            let (project, service) = name.split_once('/').unwrap_or_default();
+            for route in parse_settings(&record.routes.settings) {
+                if let Some(called) = route.intercepted_service(service)
+                    && (route.allow.is_some() || route.is_protected())
+                {
+                    restricted.insert(format!("{project}/{called}"));
+                }
+            }
+        }
         Self {
             projects: projects.collect(),
+            restricted,
             idle: services()
                 .flat_map(|(_, record)| record.idle.clone())
                 .collect(),
