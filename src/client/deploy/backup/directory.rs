@@ -234,21 +234,3 @@ fn set_aside(path: &Path) -> Result<()> {
     )));
     Ok(())
 }
-
-/// A private directory for a project that the user does not keep. It is removed when this is dropped.
-pub(super) struct Scratch(pub(super) PathBuf);
-
-impl Scratch {
-    pub(super) fn new(prefix: &str) -> Result<Self> {
-        let path = std::env::temp_dir().join(format!("{prefix}{}", Id::random().short()));
-        fs::create_dir_all(&path, 0o700).map(|()| Self(path))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.0) {
-            out::warning(&error.to_string());
-        }
-    }
-}

@@ -16,8 +16,8 @@ use orc_host::backup::{ProjectDefinition, Repository, Scope};
 use orc_terminal::out;
 
 pub use crate::backup::directory::COMPOSE_FILES;
-use crate::backup::directory::Scratch;
 use crate::backup::restore::Restore;
+use crate::backup::scratch::Scratch;
 use crate::backup::series::RestoreJournal;
 use crate::backup::session::Session;
 use crate::connection::Connection;
@@ -62,7 +62,7 @@ impl InPlace {
         if is_whole && definition.author.is_none() {
             keep_access(context, &record, definition).await?;
         }
-        let scratch = Scratch::new("orc-restore-")?;
+        let scratch = Scratch::new()?;
         let mut files = record
             .revisions
             .iter()
@@ -81,7 +81,7 @@ impl InPlace {
                     .map(|path| path.split('/').filter(|part| *part == "..").count())
                     .max()
                     .unwrap_or(0);
-                (0..=depth).fold(scratch.0.join(CHECKOUT_DIR), |parent, _| {
+                (0..=depth).fold(scratch.path.join(CHECKOUT_DIR), |parent, _| {
                     parent.join(&named.name)
                 })
             }

@@ -20,6 +20,7 @@ mod objects;
 mod placement;
 mod preflight;
 pub mod restore;
+mod scratch;
 pub mod series;
 pub mod session;
 pub mod undo;

@@ -22,9 +22,9 @@ use orc_terminal::{escape, out};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::backup::directory::Scratch;
 use crate::backup::isolation::written_paths;
 use crate::backup::restore::Restore;
+use crate::backup::scratch::Scratch;
 use crate::backup::session::Session;
 use crate::backup::{clone, external, series};
 use crate::connection::Connection;
@@ -60,10 +60,10 @@ impl Verify<'_> {
         let turn = context.with_project(&turn).keeping_lock();
         turn.submit(Change::Lock { anywhere: false }).await?;
         remove_copy(context).await?;
-        let scratch = Scratch::new(VERIFY_PREFIX)?;
+        let scratch = Scratch::new()?;
         let mut failure = "could not be opened, or does not fit on the disk";
         let result = tokio::select! {
-            result = self.check(context, scratch.0.join("project"), &mut failure) => Some(result),
+            result = self.check(context, scratch.path.join("project"), &mut failure) => Some(result),
             _ = tokio::signal::ctrl_c() => None,
         };
         let removed = remove_copy(context).await;
