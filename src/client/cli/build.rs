@@ -29,6 +29,7 @@ impl Build {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let directory = input::current_dir()?;
         self.validate()?;
+        builder_names::BuilderNames::check_flag(&session.endpoint, self.builder.as_deref())?;
         let debug = shell::request(self.debug, session.endpoint.client.as_docker);
         if debug.is_some() && (self.context == "-" || self.file.as_deref() == Some("-")) {
             return Err(Error::invalid(

@@ -81,12 +81,13 @@ pub(crate) fn find(
     let (name, arguments) = matches.subcommand()?;
     let path = installed(endpoint).remove(name)?;
     let is_external = if name == "buildx" {
-        let words = Vec::from_iter(arguments.get_many::<OsString>("")?.cloned());
-        BUILDX_COMMANDS.contains(
-            &without_created_builder(endpoint, &words)
-                .first()?
-                .to_str()?,
-        )
+        let mut words = arguments.get_many::<OsString>("")?;
+        let mut word = words.next()?.to_str()?;
+        // `--builder` is the only flag of buildx itself that has a value.
+        while word.starts_with('-') {
+            word = words.nth(usize::from(word == "--builder"))?.to_str()?;
+        }
+        BUILDX_COMMANDS.contains(&word)
     } else {
         tree().find_subcommand(name).is_none()
     };

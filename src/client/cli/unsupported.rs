@@ -28,8 +28,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("volume update", CLUSTER_VOLUMES_REASON),
 ];
 
-/// The commands of the buildx plugin that `orc builder` lacks.
-const BUILDX: &[&str] = &["bake", "dial-stdio", "history", "imagetools"];
+const BAKE_REASON: &str = "it needs Docker's buildx plugin: install that, and run `docker buildx bake` with `docker` as a link to orc; `orc compose build` builds a Compose file's images without it";
+const IMAGETOOLS_REASON: &str = "it needs Docker's buildx plugin: install that, and run `docker buildx imagetools` with `docker` as a link to orc";
 
 /// Each row has the commands, their unsupported flags, and the reason.
 const FLAGS: &[(&[&str], &[&str], &str)] = &[
@@ -156,10 +156,13 @@ pub(crate) fn command_reason(path: &str) -> Option<&'static str> {
     let buildx = path
         .strip_prefix("builder ")
         .or(path.strip_prefix("buildx "));
-    if buildx.is_some_and(|subcommand| BUILDX.contains(&subcommand)) {
-        return Some(
-            "orc has one built-in builder, and runs Docker's buildx for `bake` and `imagetools` if it is installed and orc is called as `docker`",
-        );
+    match buildx {
+        Some("bake") => return Some(BAKE_REASON),
+        Some("imagetools") => return Some(IMAGETOOLS_REASON),
+        Some("dial-stdio" | "history") => {
+            return Some("orc's builder is part of the daemon, and keeps no build records");
+        }
+        _ => {}
     }
     COMMANDS
         .iter()

@@ -121,6 +121,13 @@ struct Create {
 
 impl Builder {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
+        // A script may name the builder that it is about to create.
+        if !matches!(
+            self.command,
+            BuilderCommand::Create(_) | BuilderCommand::Version
+        ) {
+            BuilderNames::check_flag(&session.endpoint, self.builder.as_deref())?;
+        }
         let builders = BuilderNames::new(&session.endpoint);
         let select = |name: Option<String>| builders.select(name.or(self.builder.clone()));
         let context = &builders.context;

@@ -88,6 +88,14 @@ impl BuilderNames {
         }
     }
 
+    /// Checks the value of a `--builder` flag. Another builder's work must not silently happen here.
+    pub(crate) fn check_flag(endpoint: &DaemonEndpoint, name: Option<&str>) -> Result<()> {
+        match name.filter(|name| !name.is_empty()) {
+            Some(name) => Self::new(endpoint).select(Some(name.to_owned())).map(drop),
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn create(&self, name: &Name) -> Result<()> {
         if self.is_built_in(name.as_str()) {
             return Err(Error::conflict(format!(

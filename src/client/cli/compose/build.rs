@@ -15,6 +15,7 @@ use orc_notation::flags::build as parse;
 use orc_terminal::out;
 use orc_terminal::progress::Mode;
 
+use crate::build::builder_names::BuilderNames;
 use crate::project::ProjectFlags;
 use crate::session::Session;
 
@@ -87,6 +88,7 @@ impl Build {
         if self.quiet {
             flags.progress = Mode::Quiet;
         }
+        BuilderNames::check_flag(&session.endpoint, self.builder.as_deref())?;
         self.warn_ignored();
         let project = match self.print {
             true => flags.load(&self.services)?,
@@ -148,11 +150,6 @@ impl Build {
     }
 
     fn warn_ignored(&self) {
-        if let Some(builder) = &self.builder {
-            out::warning(&format!(
-                "`--builder {builder}` is ignored: the daemon is the only builder"
-            ));
-        }
         for (flag, value) in [("provenance", &self.provenance), ("sbom", &self.sbom)] {
             let off = |value: &String| matches!(value.as_str(), "false" | "0" | "disabled=true");
             if value.as_ref().is_some_and(|value| !off(value)) {
