@@ -19,6 +19,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Run, stop, restart or query the daemon
 #[derive(Debug, Args)]
+#[command(mut_args = without_variable)]
 pub(crate) struct Daemon {
     #[command(subcommand)]
     command: Option<Command>,
@@ -53,6 +54,7 @@ enum Command {
 }
 
 #[derive(Debug, Args, Default)]
+#[command(mut_args = without_variable)]
 struct Run {
     /// Check the configuration and exit
     #[arg(long)]
@@ -65,6 +67,11 @@ struct Run {
     detached: bool,
     #[command(flatten)]
     endpoint: DaemonEndpoint,
+}
+
+/// Only the top-level flags read environment variables. Here, a variable would hide a flag before `daemon`.
+fn without_variable(flag: clap::Arg) -> clap::Arg {
+    flag.env(None)
 }
 
 impl Run {
