@@ -254,8 +254,10 @@ impl Create {
     async fn run(self, session: &Session) -> Outcome {
         let spec = self.spec()?;
         let is_overlay = spec.driver == OVERLAY;
-        for option in spec.options.keys().filter(|key| {
-            !(options_of(&spec.driver).contains(&key.as_str()) || is_overlay && *key == "encrypted")
+        for option in spec.options.keys().filter(|key| match key.as_str() {
+            "encrypted" => !is_overlay,
+            orc_host::network::OUTBOUND_OPTION if is_overlay => true,
+            key => !options_of(&spec.driver).contains(&key),
         }) {
             out::warning(&format!(
                 "network option `{option}` is not supported and was ignored"
@@ -346,7 +348,7 @@ pub(crate) struct Connect {
     /// Set a driver option of the endpoint
     #[arg(long, value_name = "KEY=VALUE")]
     driver_opt: Vec<String>,
-    /// Gateway priority; the network with the highest provides the default route
+    /// Gateway priority; the network with the highest provides the default IP route
     #[arg(
         long,
         value_name = "NUMBER",

@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 
 /// The options of a network that mean something here. Others are ignored, and whoever takes a wish
 /// says so.
-pub const OPTIONS: [&str; 9] = [
+pub const OPTIONS: [&str; 10] = [
     ENABLE_IPV6,
     MTU,
+    OUTBOUND_OPTION,
     "com.docker.network.bridge.name",
     "com.docker.network.bridge.enable_icc",
     "com.docker.network.bridge.enable_ip_masquerade",
