@@ -211,6 +211,7 @@ transcripts! {
     stored_backups: host;
     partial_backups: host;
     repository: host;
+    mistakes: host;
     verified_backups: host;
     editor_backups: host;
     interrupted_clone: host;

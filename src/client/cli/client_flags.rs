@@ -36,19 +36,19 @@ pub struct ClientFlags {
     pub(crate) config: Option<PathBuf>,
     /// Use TLS for a tcp:// address and verify the server
     #[arg(long)]
-    tlsverify: bool,
+    pub(crate) tlsverify: bool,
     /// Same as --tlsverify, with a warning
     #[arg(long)]
-    tls: bool,
+    pub(crate) tls: bool,
     /// Trust only this certificate authority
     #[arg(long, value_name = "FILE")]
-    tlscacert: Option<PathBuf>,
+    pub(crate) tlscacert: Option<PathBuf>,
     /// TLS client certificate
     #[arg(long, value_name = "FILE")]
-    tlscert: Option<PathBuf>,
+    pub(crate) tlscert: Option<PathBuf>,
     /// TLS client key
     #[arg(long, value_name = "FILE")]
-    tlskey: Option<PathBuf>,
+    pub(crate) tlskey: Option<PathBuf>,
     /// The program was called as `docker`, so Docker's variables and contexts select the daemon.
     #[arg(skip)]
     pub(crate) as_docker: bool,

@@ -56,7 +56,7 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create and start a Compose project (`compose up`)
+    /// Start or update a Compose project (`compose up`)
     Up(Box<ShortUp>),
     /// Stop and remove a Compose project (`compose down`)
     Down(Box<ShortDown>),
@@ -66,19 +66,19 @@ enum Command {
     Rollback(Box<ShortRollback>),
     /// Manage multi-container applications with Compose
     Compose(Box<Compose>),
-    /// Deploy Compose projects from Git repositories
+    /// Manage Git sources, which deploy a project after each push
     #[command(subcommand)]
     Source(crate::source::command::Sources),
 
     /// Run a command in a new container
     Run(Box<run::Run>),
-    /// Run a command in a running container
+    /// Run a command or a shell in a container or a service
     Exec(exec::Exec),
     /// Open a shell with tools beside a container or an image
     Debug(Box<crate::container::debug::DebugShell>),
     /// List containers
     Ps(ps::Ps),
-    /// Show or search the logs of containers
+    /// Show or search the logs of containers and services
     Logs(logs::Logs),
     /// Create a container without starting it
     Create(Box<run::Create>),
@@ -86,7 +86,7 @@ enum Command {
     Start(start::Start),
     /// Stop running containers
     Stop(lifecycle::Stop),
-    /// Restart containers
+    /// Restart containers or services
     Restart(lifecycle::Stop),
     /// Send a signal to running containers
     Kill(lifecycle::Kill),
@@ -171,7 +171,7 @@ enum Command {
     Volume(volumes::Volumes),
     Backup(crate::backup::command::Backup),
 
-    /// Manage the swarm cluster
+    /// Create, join and manage a cluster
     #[command(subcommand)]
     Swarm(swarm::Swarm),
     /// Manage cluster nodes
@@ -214,14 +214,14 @@ enum Command {
     Usage(metering::Usage),
     /// Show system-wide information
     Info(system::Info),
-    /// Check this host for container and cluster setup problems
+    /// Check the host and the cluster, and list all problems
     Doctor(doctor::Doctor),
     /// Show the client and daemon versions
     Version(system::Version),
-    /// Manage disk usage, storage checks and the systemd service
+    /// Install orc as a service, free disk space and check storage
     #[command(subcommand)]
     System(system::System),
-    /// Manage contexts (named daemon addresses)
+    /// Manage contexts: the servers that `--context` selects
     #[command(subcommand)]
     Context(Contexts),
     /// Generate a shell completion script
@@ -326,14 +326,21 @@ fn dispatch(
 ) -> Outcome {
     let mut endpoint = endpoint(args, &matches, local)?;
     crate::environment::apply(&mut endpoint, &matches)?;
+    crate::selection_flags::repeat(&endpoint, &matches);
     if let Some(outcome) = local.run(&matches, &endpoint) {
         return outcome;
     }
     if let Some(order) = context_group::Order::of(&matches)
         && let Some(members) = endpoint.group_members()
     {
-        let command =
-            async |session: &Session| from_matches::<Command>(&matches)?.run(session).await;
+        let command = async |session: &Session| {
+            let select = || crate::selection_flags::repeat(&session.endpoint, &matches);
+            select();
+            let outcome = from_matches::<Command>(&matches)?.run(session).await;
+            // For the error. Other members may have run in the meantime.
+            select();
+            outcome
+        };
         return block_on(context_group::run(&endpoint, members, order, command));
     }
     let command = Command::from_arg_matches_mut(&mut matches)

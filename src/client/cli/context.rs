@@ -99,7 +99,7 @@ pub(crate) struct Settings {
     /// Store a copy of this kubeconfig, and deploy with it instead of through a daemon
     #[arg(long, value_name = "FILE", conflicts_with_all = ["docker", "members"])]
     kubeconfig: Option<PathBuf>,
-    /// Make a group of these contexts, in the order in which they get a release
+    /// Make a group of these contexts, in the order in which they are deployed to
     #[arg(
         long,
         value_name = "CONTEXT",

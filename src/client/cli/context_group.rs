@@ -108,7 +108,7 @@ pub(crate) async fn run(
 async fn connect(session: &Session) -> Outcome {
     match session.membership().await?.state().await {
         Ok(LocalState::Error { node, .. }) if node.is_locked => Err(Error::unavailable(
-            "the manager is locked: run `orc swarm unlock` with this member's context",
+            "the manager is locked: run `orc swarm unlock` on this member",
         )
         .into()),
         _ => Ok(OK),

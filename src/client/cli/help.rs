@@ -93,6 +93,7 @@ Examples:
   orc up -d --wait                   start the project in this directory
   orc logs -f web                    follow the logs of service `web`
   orc exec web                       open a shell in service `web`
+  orc --env-name production up       deploy to an environment of the project
   orc run --rm -it busybox sh        open a shell in a new container
 ";
 

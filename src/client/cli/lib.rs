@@ -42,6 +42,7 @@ mod plugins;
 mod project;
 mod protection;
 mod routes;
+mod selection_flags;
 mod service;
 pub mod session;
 mod source;

@@ -70,10 +70,7 @@ impl Trace {
                 let mark = step
                     .passed
                     .map_or("-", |passed| if passed { "ok" } else { "FAIL" });
-                out::line(&escape::line(&format!(
-                    "{mark:6}{:10}{}",
-                    step.check, step.detail
-                )));
+                out::finding(&format!("{mark:6}{:10}{}", step.check, step.detail));
             }
             out::line(&escape::line(&match &trace.stopped_by {
                 Some(check) => format!(

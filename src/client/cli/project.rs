@@ -8,6 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_commands::input;
+use orc_commands::settings::warn_once;
 use orc_compose::converge;
 use orc_compose::job::request::Change;
 use orc_compose::load::consulted::Consulted;
@@ -49,7 +50,7 @@ pub(crate) struct ProjectFlags {
     /// Enable a profile
     #[arg(long, value_name = "PROFILE", help_heading = "Project")]
     pub(crate) profile: Vec<String>,
-    /// Environment file to use instead of .env
+    /// File of environment variables to use instead of .env
     #[arg(long, value_name = "FILE", help_heading = "Project")]
     pub(crate) env_file: Vec<PathBuf>,
     /// Base directory for relative paths
@@ -549,7 +550,28 @@ impl ProjectFlags {
 
     /// Like [`Self::load_or_name`], for a command that needs only the record, so the files may be broken.
     pub(crate) async fn load_or_record(&self, session: &Session) -> Result<Project> {
-        let error = match self.load_or_name(&[]) {
+        self.or_record(session, self.load_or_name(&[])).await
+    }
+
+    /// The project whose services a container command can name.
+    pub(crate) async fn load_running(&self, session: &Session) -> Result<Project> {
+        self.or_running(session, self.load_or_name(&[])).await
+    }
+
+    /// For a command that shows or enters containers. Except as `docker`, the files of `loaded` may be broken.
+    pub(crate) async fn or_running(
+        &self,
+        session: &Session,
+        loaded: Result<Project>,
+    ) -> Result<Project> {
+        if session.endpoint.client.as_docker {
+            return loaded;
+        }
+        self.or_record(session, loaded).await
+    }
+
+    async fn or_record(&self, session: &Session, loaded: Result<Project>) -> Result<Project> {
+        let error = match loaded {
             Err(error) => error,
             loaded => return loaded,
         };
@@ -558,7 +580,7 @@ impl ProjectFlags {
             Some(_) => return Err(error.within("cannot tell the project's name without `-p`")),
             None => return Err(error),
         };
-        out::warning(&format!(
+        warn_once(&format!(
             "using only the record of project {}, because its files do not load: {error}",
             project.name
         ));

@@ -97,7 +97,7 @@ impl From<NodeAvailability> for Availability {
 #[derive(Debug, Clone, Args)]
 struct NodeFlags {
     /// Address advertised to other nodes: ADDRESS or INTERFACE, with an optional :PORT [default: the
-    /// address of the default route's interface]
+    /// address of the default IP route's interface]
     #[arg(long, value_name = "ADDRESS")]
     advertise_addr: Option<String>,
     /// Listen address [default: all addresses, port 2377]

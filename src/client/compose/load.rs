@@ -480,7 +480,15 @@ pub fn outline(options: &LoadOptions) -> Result<(Project, bool)> {
     let has_variables = found.is_ok();
     let location =
         found.or_else(|_| discover::find(&discovery_options(&without_env_file), &mut reader))?;
-    let documents = parse_files(&mut reader, &location.files).unwrap_or_default();
+    let documents = parse_files(&mut reader, &location.files);
+    let is_parsed = documents.is_ok();
+    let documents = documents.unwrap_or_else(|_| {
+        let names = location
+            .files
+            .iter()
+            .map(|file| reader.parse_name_line(file));
+        names.map(Option::unwrap_or_default).collect()
+    });
     let explicit = options.project_name.as_deref();
     let is_certain = explicit.is_some()
         || location
@@ -488,6 +496,7 @@ pub fn outline(options: &LoadOptions) -> Result<(Project, bool)> {
             .get("COMPOSE_PROJECT_NAME")
             .is_some_and(|name| !name.is_empty())
         || has_variables
+            && is_parsed
             && documents
                 .iter()
                 .flatten()

@@ -43,7 +43,7 @@ impl Target {
 pub async fn find(
     host: &dyn Host,
     name: &str,
-    load: impl FnOnce() -> Result<Project>,
+    load: impl AsyncFnOnce() -> Result<Project>,
 ) -> Result<Target> {
     let container = host.inspect_container(name).await;
     let exact = container.as_ref().ok();
@@ -56,7 +56,7 @@ pub async fn find(
     if let Some(found) = exact.filter(|_| owner.is_none()) {
         return as_target(found);
     }
-    let project = load();
+    let project = load().await;
     let is_hidden =
         |project: &Project| owner != Some(&project.name) && project.service(name).is_some();
     if let Some(found) = exact.filter(|_| !project.as_ref().is_ok_and(is_hidden)) {

@@ -129,6 +129,27 @@ impl ProjectContext<'_> {
         self.view(async |view| view.running(observed).await).await
     }
 
+    /// Whether the daemon has no trace of a project that the user has selected only by its name.
+    pub async fn is_unknown_name(&self) -> bool {
+        let is_unknown = async || {
+            let (name, networks) = (&self.project.name, self.host.list_networks().await?);
+            let mut owners = networks
+                .iter()
+                .map(|network| network.spec.labels.get(labels::PROJECT));
+            Ok::<_, orc_base::Error>(
+                !owners.any(|owner| owner == Some(name)) && self.is_empty().await?,
+            )
+        };
+        self.project.files.is_empty() && is_unknown().await.unwrap_or(false)
+    }
+
+    /// Whether the project has no container, volume or revision.
+    pub(crate) async fn is_empty(&self) -> Result<bool> {
+        Ok(self.containers(&[]).await?.is_empty()
+            && self.volumes().await?.is_empty()
+            && self.record().await?.revisions.is_empty())
+    }
+
     /// The project's containers, including at least those of `services`. Their IDs are valid on [`Self::host`].
     pub async fn containers(&self, services: &[String]) -> Result<Vec<Container>> {
         self.view(async |view| view.containers(services).await)

@@ -90,9 +90,7 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
             (undo, Some(moves))
         }
     };
-    out::note(&format!(
-        "Taking over project {name} from Docker at {docker}"
-    ));
+    out::note(&format!("Moving project {name} from Docker at {docker}"));
 
     let moved = or_interrupted(Box::pin(async {
         if let Some(moves) = moves {
@@ -149,7 +147,7 @@ pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut 
                     .map_or("interrupted".into(), |error| error.to_string())
             ),
         };
-        let cause = error.unwrap_or_else(|| Error::unavailable("the takeover was interrupted"));
+        let cause = error.unwrap_or_else(|| Error::unavailable("the move was interrupted"));
         let error = Some(Error::new(cause.kind(), format!("{cause}\n{state}")));
         return Err(Failure { code, error });
     }
@@ -203,7 +201,7 @@ async fn recover(context: &ProjectContext<'_>, docker: &Dockerd) -> Result<Optio
         return Ok(Some(undo));
     };
     Err(Error::conflict(format!(
-        "an earlier takeover from Docker has not finished: repeat the command {advice}"
+        "an earlier move from Docker has not finished: repeat the command {advice}"
     )))
 }
 

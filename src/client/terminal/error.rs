@@ -5,14 +5,15 @@ use orc_base::Error;
 use serde_json::json;
 
 use crate::color::{Ansi, RED};
-use crate::{escape, out};
+use crate::{escape, hints, out};
 
 /// Prints `error` to stderr.
 pub fn print(error: &Error) {
     let message = error.to_string();
+    let message = hints::complete(&message);
     match out::uses_json() {
         true => out::error_line(&json!({"error": true, "message": message}).to_string()),
-        false => out::note(&render(&message, Ansi::Auto.stderr())),
+        false => out::error_line(&render(&message, Ansi::Auto.stderr())),
     }
 }
 

@@ -11,7 +11,7 @@ use orc_host::image;
 
 use crate::build_state::{BuildState, Step};
 use crate::color::{Color, GREEN, RED, YELLOW};
-use crate::escape;
+use crate::{escape, hints};
 
 pub(crate) struct Style {
     /// The verb in the header, such as `up`.
@@ -74,7 +74,9 @@ impl Line {
         let text = escape::line(&event.text).into_owned();
         match event.phase {
             Phase::Started => self.text = text,
-            Phase::Waiting(reason) => self.text = escape::line(&reason).into_owned(),
+            Phase::Waiting(reason) => {
+                self.text = escape::line(&hints::complete(&reason)).into_owned();
+            }
             Phase::Warning(_) | Phase::Output { .. } => {}
             Phase::Done => {
                 self.text = text;

@@ -20,6 +20,7 @@ pub mod error;
 pub mod footer;
 pub mod format;
 mod frame;
+pub mod hints;
 pub mod json;
 pub mod out;
 pub mod outline;

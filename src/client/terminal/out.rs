@@ -13,7 +13,7 @@ use orc_base::clock::{Clock, SystemClock};
 use orc_host::stream::Output;
 use serde_json::json;
 
-use crate::{footer, terminal};
+use crate::{footer, hints, terminal};
 
 /// The status that a shell reports for a process killed by SIGPIPE.
 const SIGPIPE_STATUS: i32 = 128 + 13;
@@ -83,6 +83,11 @@ pub fn line(text: &str) {
     exit_on_error(written);
 }
 
+/// Writes an escaped line of a diagnosis to stdout.
+pub fn finding(text: &str) {
+    line(&crate::escape::line(&hints::complete(text)));
+}
+
 /// Writes raw bytes to stdout and flushes it.
 pub fn bytes(bytes: &[u8]) {
     let footer_guard = footer::suspend();
@@ -116,6 +121,7 @@ fn log_record(level: &str, text: &str) -> String {
 
 /// Writes a message line to stderr.
 pub fn note(text: &str) {
+    let text = &*hints::complete(text);
     if uses_json() {
         error_line(&log_record("info", text));
     } else {
@@ -138,6 +144,7 @@ pub(crate) fn error_line(text: &str) {
 
 /// Writes an escaped `warning:` line to stderr.
 pub fn warning(text: &str) {
+    let text = hints::complete(text);
     let text = orc_base::redact::logins(text);
     if uses_json() {
         error_line(&log_record("warning", &text));

@@ -20,7 +20,7 @@ use crate::build_plain::PlainRenderer;
 use crate::color::Ansi;
 use crate::frame::{self, Line, Style};
 use crate::repeats::Repeats;
-use crate::{escape, out, status};
+use crate::{escape, hints, out, status};
 
 /// Type of progress output (`--progress`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -258,12 +258,14 @@ impl Progress {
                 status::line(&format!(" {subject} {}", escape::line(&event.text)));
             }
             Phase::Waiting(reason) => {
-                status::line(&format!(" {subject} Waiting: {}", escape::line(reason)));
+                let reason = hints::complete(reason);
+                status::line(&format!(" {subject} Waiting: {}", escape::line(&reason)));
             }
             Phase::Failed(reason) => {
                 // The remaining lines are printed with the final error.
                 let reason = reason.lines().next().unwrap_or_default();
-                status::line(&format!(" {subject} Error {}", escape::line(reason)));
+                let reason = hints::complete(reason);
+                status::line(&format!(" {subject} Error {}", escape::line(&reason)));
             }
             Phase::Output { service, line } => status::line(&hook_line(service, line)),
             Phase::Warning(text) => out::warning(text),

@@ -14,6 +14,7 @@ pub async fn confirm_async(warning: String) -> Result<bool> {
 
 /// Prompts on stderr, and returns whether the user answered yes.
 pub fn confirm(warning: &str) -> Result<bool> {
+    let warning = crate::hints::complete(warning);
     let mut err = std::io::stderr().lock();
     let _ = write!(
         err,

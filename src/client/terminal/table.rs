@@ -1,7 +1,7 @@
 //! Tables as Docker prints them: no borders, with columns at least ten characters wide and three spaces
 //! apart.
 
-use crate::escape;
+use crate::{escape, hints};
 
 /// Includes the gap after the column.
 const MIN_COLUMN_WIDTH: usize = 10;
@@ -31,8 +31,11 @@ impl Table {
     /// Adds a row. The cells are untrusted and are escaped.
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         let cells = cells.into_iter();
-        self.rows
-            .push(cells.map(|cell| escape::line(&cell).into_owned()).collect());
+        self.rows.push(
+            cells
+                .map(|cell| escape::line(&hints::complete(&cell)).into_owned())
+                .collect(),
+        );
     }
 
     /// Returns the text, with a newline after each row.

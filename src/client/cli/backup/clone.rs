@@ -24,6 +24,7 @@ use orc_host::volume::snapshot::FREEZE_TIMEOUT;
 use orc_terminal::{escape, out};
 
 use crate::project::ProjectFlags;
+use crate::selection_flags;
 use crate::session::Session;
 
 const REPLACES: &str = "replaces its data with a clone";
@@ -131,7 +132,7 @@ pub(super) async fn check_separate(
     orc --env-name production compose clone dev\n  \
     orc --context prod compose clone --to-context default shop-copy\n\n\
     An environment keeps its own code and settings. Any other clone has those of the original, but\n\
-    takes over no port or host name, has no way out, and its schedules and backups are disabled.")]
+    gets none of its ports or host names, has no way out, and its schedules and backups are disabled.")]
 pub(crate) struct CloneProject {
     #[command(flatten)]
     flags: CloneFlags,
@@ -196,6 +197,11 @@ impl CloneProject {
                 &original.data().await?,
             )?;
         }
+        let named = ProjectFlags {
+            project_name: Some(name.clone()),
+            ..ProjectFlags::default()
+        };
+        selection_flags::switch_to(&target.endpoint, &named);
         restore.run(&target, &snapshot).await?;
         out::line(&name);
         Ok(OK)
@@ -250,6 +256,7 @@ impl CloneProject {
             force: self.force,
             ..Restore::into_environment(&own, flags.location(), flags.run_options())
         };
+        selection_flags::switch_to(&target.endpoint, &flags);
         restore.run(&target, &snapshot).await?;
         out::line(&own.name);
         Ok(OK)
@@ -288,6 +295,7 @@ impl CloneNamespace {
                 .flags
                 .snapshot(session, &target, Scope::Namespace(self.source.clone()))
                 .await?;
+            selection_flags::switch_to(&target.endpoint, &ProjectFlags::default());
             NamespaceRestore {
                 namespace: &self.name,
                 purpose: Purpose::Clone {

@@ -57,7 +57,7 @@ enum Command {
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
     },
-    /// Remove this deployment's expired backups, and free unused space
+    /// Remove the expired backups of this series, and free unused space
     Prune {
         /// Keep only these, such as last=2, and no other manual or recent ones [default: the configured rules]
         #[arg(long, value_name = "RULES")]

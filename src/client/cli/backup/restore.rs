@@ -56,7 +56,7 @@ pub(super) struct Restore {
     /// Do not start the project
     #[arg(long)]
     no_start: bool,
-    /// Continue the backups of the deployment that made this one
+    /// Take over the series of this backup
     #[arg(long, conflicts_with = "volume")]
     take_over: bool,
     /// Restore a project on the cluster, and initialize a swarm if needed [default: where the project runs or ran]
@@ -71,7 +71,7 @@ pub(super) struct Restore {
     /// For the cluster's state: name of this node [default: the hostname]
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
-    /// Backup ID or a prefix of it [default: the latest of this deployment]
+    /// Backup ID or a prefix of it [default: the latest of this series]
     id: Option<String>,
 }
 
@@ -124,7 +124,7 @@ impl Restore {
             }
         } else if named.is_none() && own.owns(backup) && !others.is_empty() {
             if self.take_over {
-                return Err(Error::invalid(format!("this deployment has backups of its own: select one of {} by its ID from `orc backup ls`", others.join(", "))).into());
+                return Err(Error::invalid(format!("this copy has a series of its own: select one of {} by its ID from `orc backup ls`", others.join(", "))).into());
             }
             out::warning(&format!(
                 "the repository also has backups of {}: see `orc backup ls`",

@@ -35,7 +35,7 @@ pub(crate) struct SelectionFlags {
     /// Project name
     #[arg(short, long, value_name = "NAME", global = true)]
     project_name: Option<String>,
-    /// Environment file to use instead of .env
+    /// File of environment variables to use instead of .env
     #[arg(long, value_name = "FILE", global = true)]
     env_file: Vec<PathBuf>,
     /// Project directory

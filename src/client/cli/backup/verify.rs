@@ -18,7 +18,7 @@ pub(super) struct Verify {
     /// Maximum time to wait for the copy's services to become healthy
     #[arg(long, value_name = "DURATION", default_value = "30m")]
     wait_timeout: PositiveDuration,
-    /// Backup ID or a prefix of it [default: the latest of this deployment]
+    /// Backup ID or a prefix of it [default: the latest of this series]
     id: Option<String>,
 }
 

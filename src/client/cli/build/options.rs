@@ -17,7 +17,7 @@ pub(crate) struct Build {
     /// Target build stage
     #[arg(long, value_name = "STAGE", help_heading = "Build")]
     pub(crate) target: Option<String>,
-    /// Set a build argument; NAME alone takes its value from the environment
+    /// Set a build argument; NAME alone takes its value from your shell
     #[arg(long, value_name = "NAME=VALUE", help_heading = "Build")]
     pub(crate) build_arg: Vec<String>,
     /// Additional build context: NAME=PATH, NAME=URL or NAME=docker-image://IMAGE

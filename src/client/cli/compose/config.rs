@@ -58,7 +58,7 @@ pub(crate) struct Config {
     /// Print the profile names
     #[arg(long)]
     profiles: bool,
-    /// Print the environment used for interpolation
+    /// Print the environment variables used for interpolation
     #[arg(long)]
     environment: bool,
     /// Print the variables that the files reference, with their default values

@@ -48,7 +48,7 @@ impl Cp {
             copy::parse_location(&self.target),
         );
         copy::validate(&from, &to)?;
-        let project = flags.load_for_name()?;
+        let project = flags.or_running(session, flags.load_for_name()).await?;
         let context = flags.open_for_access(session, &project).await?;
         let ((Location::Container { name, .. }, _) | (_, Location::Container { name, .. })) =
             (&from, &to)
@@ -135,7 +135,7 @@ pub(crate) struct Commit {
 impl Commit {
     /// Prints the image ID, which as `docker` is part of an event.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_for_name()?;
+        let project = flags.or_running(session, flags.load_for_name()).await?;
         let context = flags.open_for_access(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
         if context.options.prints_steps() {
@@ -181,7 +181,7 @@ impl Export {
     /// The output file is written atomically.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         archive::check_output(self.output.as_deref())?;
-        let project = flags.load_for_name()?;
+        let project = flags.or_running(session, flags.load_for_name()).await?;
         let context = flags.open_for_access(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
         let display = context.options.display("export");

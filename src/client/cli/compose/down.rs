@@ -81,6 +81,7 @@ impl Down {
             remove_orphans: flags.removes_orphans(self.remove_orphans),
             timeout: time::timeout(self.timeout),
         };
+        super::lifecycle::warn_if_unknown(&context, "remove").await;
         context.submit(Change::Down(options)).await?;
         Ok(OK)
     }

@@ -54,7 +54,7 @@ impl Exec {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let (service, command) =
             name_and_command(&self.service_and_command, self.detach, flags.as_docker())?;
-        let project = flags.load_for_name()?;
+        let project = flags.or_running(session, flags.load_for_name()).await?;
         let context = flags.open_for_access(session, &project).await?;
         let container = containers::replica(&context, service, self.index).await?;
         if flags.dry_run {
@@ -121,7 +121,7 @@ pub(crate) struct Attach {
 impl Attach {
     /// Exits with the container's exit code, or 0 on detach.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_for_name()?;
+        let project = flags.or_running(session, flags.load_for_name()).await?;
         let context = flags.open_for_access(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
         if flags.dry_run {

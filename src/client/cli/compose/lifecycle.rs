@@ -4,6 +4,7 @@ use clap::Args;
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::job::request::{Change, Command, Replay};
 use orc_compose::plan::{self};
+use orc_deploy::context::ProjectContext;
 use orc_notation::flags::time;
 
 use crate::compose::up::{parse_scales, wait_timeout};
@@ -19,8 +20,19 @@ async fn submit(
 ) -> Outcome {
     let project = flags.load_existing(services)?;
     let context = flags.open_for_change(session, &project).await?;
+    warn_if_unknown(&context, "change").await;
     context.submit(change).await?;
     Ok(OK)
+}
+
+/// A mistyped `-p` must not look like success. As `docker`, the plan has Compose's own words for it.
+pub(super) async fn warn_if_unknown(context: &ProjectContext<'_>, verb: &str) {
+    if !context.project.as_docker && context.is_unknown_name().await {
+        orc_terminal::out::warning(&format!(
+            "there is no project {}, so nothing to {verb}: `orc compose ls -a` lists the projects",
+            context.project.name
+        ));
+    }
 }
 
 /// Start the project's containers

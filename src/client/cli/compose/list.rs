@@ -54,7 +54,7 @@ pub(crate) struct Ps {
 
 impl Ps {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&[])?;
+        let project = flags.or_running(session, flags.load_existing(&[])).await?;
         check_services(&project, &self.services)?;
         // Scripts rely on the task IDs and columns that `--cluster` prints.
         if flags.cluster && self.filter.is_empty() {
@@ -205,7 +205,7 @@ pub(crate) struct Volumes {
 impl Volumes {
     /// Finds volumes by label, and narrows them to services by their containers' mounts.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&[])?;
+        let project = flags.or_running(session, flags.load_existing(&[])).await?;
         check_services(&project, &self.services)?;
         let format = Format::parse(self.format.as_deref(), false)?;
         let context = flags.open_target(session, &project).await?;
@@ -251,7 +251,7 @@ pub(crate) struct Images {
 
 impl Images {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_for_name()?;
+        let project = flags.or_running(session, flags.load_for_name()).await?;
         let format = Format::parse(self.format.as_deref(), false)?;
         let context = flags.open_target(session, &project).await?;
         let all = ContainerFilter::everything();

@@ -41,7 +41,7 @@ impl Logs {
 
     /// With `-f`, returns once all containers have exited.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&[])?;
+        let project = flags.or_running(session, flags.load_existing(&[])).await?;
         for service in &self.services {
             containers::check_service(&project, service)?;
         }

@@ -30,7 +30,7 @@ pub(crate) struct Top {
 
 impl Top {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_for_name()?;
+        let project = flags.or_running(session, flags.load_for_name()).await?;
         let context = flags.open_target(session, &project).await?;
         let running = ContainerFilter::default();
         let mut tops = Vec::new();
@@ -56,7 +56,7 @@ pub(crate) struct Stats {
 impl Stats {
     /// Runs until interrupted.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&[])?;
+        let project = flags.or_running(session, flags.load_existing(&[])).await?;
         if let Some(service) = &self.service
             && !project.files.is_empty()
         {
@@ -97,7 +97,7 @@ impl PortCommand {
             true => self.port.parse()?,
             false => format!("{}/{}", self.port, self.protocol.to_lowercase()).parse()?,
         };
-        let project = flags.load_for_name()?;
+        let project = flags.or_running(session, flags.load_for_name()).await?;
         let context = flags.open_target(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
         let binding = container
@@ -138,7 +138,7 @@ pub(crate) struct Events {
 impl Events {
     /// Runs until interrupted or until `--until` is reached.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&[])?;
+        let project = flags.or_running(session, flags.load_existing(&[])).await?;
         for service in self.services.iter().filter(|_| flags.as_docker()) {
             containers::check_service(&project, service)?;
         }
@@ -217,7 +217,7 @@ pub(crate) struct Wait {
 impl Wait {
     /// Exits with the code of the last container.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&[])?;
+        let project = flags.or_running(session, flags.load_existing(&[])).await?;
         let context = flags.open_target(session, &project).await?;
         let code = wait::until_exited(&context, &self.services).await?;
         if self.down_project {

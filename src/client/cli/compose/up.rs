@@ -194,7 +194,7 @@ impl Create {
     orc up -d --wait             run in the background; return once all services are healthy\n  \
     orc up -d --worktree         run a separate copy in a linked Git worktree\n  \
     orc up -d --cluster          move the project and its data to the cluster\n  \
-    orc up -d --from-docker      take the project and its data over from Docker\n  \
+    orc up -d --from-docker      move the project and its data from Docker to orc\n  \
     orc up -d --scale web=3 web  run three containers of one service")]
 pub(crate) struct Up {
     /// Run in the background
@@ -224,7 +224,7 @@ pub(crate) struct Up {
     /// After the loss of a server, continue on the standby copies; works without a quorum, and on a worker
     #[arg(long)]
     failover: bool,
-    /// Take the project over from Docker, with its images and volumes [default address: that of the docker command]
+    /// Move the project from Docker to orc, with its images and volumes [default address: that of the docker command]
     #[arg(long, value_name = "ADDRESS", require_equals = true, conflicts_with_all = ["failover", "renew_anon_volumes", "abort_on_container_exit", "abort_on_container_failure", "exit_code_from"])]
     from_docker: Option<Option<String>>,
     /// Start the copy of a worktree from a snapshot of the main checkout's data
@@ -405,7 +405,12 @@ impl Up {
         )])?;
         if self.copy_data {
             let context = flags.open_for_release(session, &project).await?;
-            Box::pin(copy_from_main(&context, flags.base_load_options(&[])?)).await?;
+            let copied = Box::pin(copy_from_main(&context, flags.base_load_options(&[])?)).await;
+            if copied.is_err() && flags.creates_copy {
+                // The error of the copying is the one to report.
+                let _ = orc_deploy::worktree::settings::forget_if_empty(&context).await;
+            }
+            copied?;
             drop(context);
             forget_missing_files(&mut project);
         }

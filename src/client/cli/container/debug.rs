@@ -41,7 +41,7 @@ pub(crate) struct DebugShell {
         conflicts_with = "command"
     )]
     script: Option<String>,
-    /// Set an environment variable; NAME alone takes its value from the current environment
+    /// Set an environment variable; NAME alone takes its value from your shell
     #[arg(short, long, value_name = "NAME=VALUE")]
     env: Vec<String>,
     /// Give the command all capabilities
@@ -111,7 +111,8 @@ async fn find(
     name: &str,
 ) -> Result<DebugTarget> {
     let name = &targets::own_name(session, name)?;
-    let local = match targets::find(session, host, name, || flags.load_or_name(&[])).await {
+    let load = async || flags.load_running(session).await;
+    let local = match targets::find(session, host, name, load).await {
         Ok(Target::Container(container)) => return Ok(DebugTarget::Container(container.id)),
         Ok(Target::Service(mut replicas)) => {
             replicas.sort_by_key(|replica| !replica.state.is_running());
@@ -131,7 +132,7 @@ async fn find(
         Ok(project) => project.service(name).is_none(),
         Err(error) => error.kind() == Kind::NotFound || name.contains([':', '/', '@']),
     };
-    let project = loaded.ok();
+    let project = flags.or_running(session, loaded).await.ok();
     let (membership, project_name) = (
         session.membership().await?,
         project.as_ref().map(|project| &*project.name),

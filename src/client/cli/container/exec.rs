@@ -29,7 +29,7 @@ pub(crate) struct Exec {
     /// Key sequence for detaching from the command
     #[arg(long, value_name = "KEYS")]
     detach_keys: Option<String>,
-    /// Set an environment variable; NAME alone takes its value from the current environment
+    /// Set an environment variable; NAME alone takes its value from your shell
     #[arg(short, long, value_name = "NAME=VALUE")]
     env: Vec<String>,
     /// Read environment variables from a file
@@ -82,14 +82,21 @@ impl Exec {
         let keys = settings::detach_keys(self.detach_keys.as_deref())?;
         let host = session.host().await?;
         let flags = self.project.into_project_flags(session);
-        let target = targets::find(session, &*host, name, || flags.load_or_name(&[])).await;
+        let target = targets::find(session, &*host, name, async || {
+            flags.load_running(session).await
+        })
+        .await;
         let (id, is_service) = match target {
             Ok(target) => {
                 let is_service = matches!(target, Target::Service(_));
                 (target.first().to_owned(), is_service)
             }
             Err(error) if error.kind() == Kind::NotFound => {
-                let project = flags.load_or_name(&[]).ok().map(|project| project.name);
+                let project = flags
+                    .load_running(session)
+                    .await
+                    .ok()
+                    .map(|project| project.name);
                 let task = targets::find_task(session, project.as_deref(), name).await?;
                 (task.ok_or(error)?, !as_docker)
             }

@@ -30,7 +30,7 @@ pub(crate) struct CreateFlags {
     /// Restart policy: no, always, unless-stopped or on-failure[:MAX]
     #[arg(long, value_name = "POLICY", help_heading = "Container")]
     pub(crate) restart: Option<String>,
-    /// Set an environment variable; NAME alone takes its value from the current environment
+    /// Set an environment variable; NAME alone takes its value from your shell
     #[arg(short, long, value_name = "NAME=VALUE", help_heading = "Container")]
     pub(crate) env: Vec<String>,
     /// Read environment variables from a file

@@ -85,7 +85,8 @@ impl Logs {
                     .run(session, &project)
                     .await;
             }
-            match targets::find(session, &*host, &name, || project.load_or_name(&[])).await {
+            let load = async || project.load_running(session).await;
+            match targets::find(session, &*host, &name, &load).await {
                 Ok(Target::Container(container)) if query.pattern.is_empty() => {
                     let mut details = String::new();
                     if self.details {
@@ -108,7 +109,7 @@ impl Logs {
                     };
                     prefixes = Prefixes::new(false, true, self.logs.timestamps);
                 }
-                Ok(Target::Service(_)) => query.selector.project = project.load_or_name(&[])?.name,
+                Ok(Target::Service(_)) => query.selector.project = load().await?.name,
                 Err(error) if error.kind() == Kind::NotFound && session.is_manager().await => {
                     if as_docker && targets::find_task(session, None, &name).await?.is_none() {
                         return Err(error.into());

@@ -131,7 +131,7 @@ impl<'a> Selection<'a> {
         (self.flags.cluster, self.flags.progress) = (true, Mode::Quiet);
         // The search for the names has printed the warnings about the files.
         let (project, _) = out::collect_notes(async { self.flags.load_existing(&services) }).await;
-        let project = project?;
+        let project = self.flags.or_running(self.session, project).await?;
         let context = self.flags.open_for_change(self.session, &project).await?;
         context.with_yes(self.yes).submit(change(services)).await?;
         self.is_cluster_changed = true;

@@ -2,8 +2,6 @@
 //!
 //! Called as `docker`, a name is never a service: scripts run `docker rm -f db` in a project's directory.
 
-use std::cell::LazyCell;
-
 use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_commands::cluster::task_container;
@@ -17,6 +15,7 @@ use orc_deploy::worktree::settings::container_name;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::swarm::STACK;
+use tokio::sync::OnceCell;
 
 use crate::container::selection::{Found, Selection};
 use crate::project::{ProjectFlags, ServiceFlags};
@@ -27,7 +26,7 @@ pub(super) async fn find(
     session: &Session,
     host: &dyn Host,
     name: &str,
-    load: impl FnOnce() -> Result<Project>,
+    load: impl AsyncFnOnce() -> Result<Project>,
 ) -> Result<Target> {
     check_protection(session).await?;
     let name = &own_name(session, name)?;
@@ -70,8 +69,14 @@ pub(super) async fn find_one(session: &Session, host: &dyn Host, name: &str) -> 
 /// runs, or else its first.
 pub(super) async fn find_first(session: &Session, host: &dyn Host, name: &str) -> Result<Found> {
     let flags = ServiceFlags::default().into_project_flags(session);
-    let project = LazyCell::new(|| flags.load_or_name(&[]));
-    match find_all(session, host, name, || project.clone()).await {
+    let project = OnceCell::new();
+    let load = async || {
+        project
+            .get_or_init(|| flags.load_running(session))
+            .await
+            .clone()
+    };
+    match find_all(session, host, name, &load).await {
         Ok(mut all) => {
             let running = all
                 .iter()
@@ -79,8 +84,10 @@ pub(super) async fn find_first(session: &Session, host: &dyn Host, name: &str) -
             Ok(all.swap_remove(running.unwrap_or(0)))
         }
         Err(error) if error.kind() == Kind::NotFound && session.is_manager().await => {
-            let project = project.as_ref().ok().map(|project| project.name.as_str());
-            let id = find_task(session, project, name).await?.ok_or(error)?;
+            let project = load().await.ok().map(|project| project.name);
+            let id = find_task(session, project.as_deref(), name)
+                .await?
+                .ok_or(error)?;
             Ok(Found::new(&host.inspect_container(&id).await?, name, &id))
         }
         Err(error) => Err(error),
@@ -92,7 +99,7 @@ async fn find_all(
     session: &Session,
     host: &dyn Host,
     name: &str,
-    load: impl Fn() -> Result<Project>,
+    load: impl AsyncFn() -> Result<Project>,
 ) -> Result<Vec<Found>> {
     let name = &own_name(session, name)?;
     match find(session, host, name, &load).await {
@@ -115,7 +122,7 @@ async fn find_all(
         Err(error)
             if error.kind() == Kind::NotFound
                 && !session.endpoint.client.as_docker
-                && let Ok(project) = load()
+                && let Ok(project) = load().await
                 && containers::check_service(&project, name).is_ok()
                 && session.is_manager().await =>
         {
@@ -152,7 +159,7 @@ pub(crate) async fn find_if_service(session: &Session, name: &str) -> Option<(St
         .ok()?;
     containers::check_service(&project, name).ok()?;
     let host = session.host().await.ok()?;
-    let all = find_all(session, &*host, name, || Ok(project.clone()))
+    let all = find_all(session, &*host, name, async || Ok(project.clone()))
         .await
         .ok()?;
     (all[0].name != name).then_some((project.name, all))
@@ -225,9 +232,15 @@ impl Targets {
         let flags = self.project.into_project_flags(session);
         let mut found = Vec::new();
         {
-            let project = LazyCell::new(|| flags.load_or_name(&[]));
+            let project = OnceCell::new();
+            let load = async || {
+                project
+                    .get_or_init(|| flags.load_running(session))
+                    .await
+                    .clone()
+            };
             for name in &self.names {
-                match find_all(session, &*host, name, || project.clone()).await {
+                match find_all(session, &*host, name, &load).await {
                     Ok(all) => found.extend(all.into_iter().map(Ok)),
                     Err(error) => found.push(Err(error)),
                 }

@@ -141,7 +141,7 @@ impl Config {
                 renamed["contexts"][0]["context"]["namespace"] =
                     self.scope.as_deref().unwrap_or("default").into();
                 out::note(&format!(
-                    "To grant more roles, bind them to the user \"{user}#{id}\""
+                    "To add roles, bind them to the user \"{user}#{id}\""
                 ));
                 note_revocation(&id);
             }

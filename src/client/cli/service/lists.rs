@@ -19,7 +19,7 @@ pub(crate) struct ListFlags {
     #[arg(short, long, value_name = "PORT", help_heading = "Tasks")]
     pub(crate) publish: Vec<String>,
 
-    /// Set an environment variable; NAME alone takes its value from the current environment
+    /// Set an environment variable; NAME alone takes its value from your shell
     #[arg(short, long, value_name = "NAME=VALUE", help_heading = "Container")]
     pub(crate) env: Vec<String>,
     /// Set a container label

@@ -28,7 +28,7 @@ pub(crate) struct Add {
     /// Compose file in the repository; if repeated, later files override earlier ones
     #[arg(short, long, value_name = "FILE")]
     file: Vec<String>,
-    /// Environment file in the repository, to use instead of .env
+    /// File of environment variables in the repository, to use instead of .env
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
     /// Enable a profile
@@ -165,7 +165,7 @@ impl Add {
             (self.webhook.is_some() && !has_secret).then(|| id::hex(&id::random_bytes::<24>()));
         definition.secrets.webhook = definition.secrets.webhook.or(secret.clone());
         let number = sources.add(definition, self.replace).await?;
-        out::note(&format!("Added the source of project {project}"));
+        out::note(&format!("Added the Git source of project {project}"));
         if let Some(address) = self.webhook {
             let host = if address.ip().is_unspecified() {
                 format!("SERVER:{}", address.port())

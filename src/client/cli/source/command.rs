@@ -8,8 +8,8 @@ use orc_deploy::connection::Connection as _;
 use orc_deploy::source::control;
 use orc_docker_api::sources::{Request, Source};
 use orc_terminal::format::{Column, Row};
+use orc_terminal::out;
 use orc_terminal::views::describe::ago;
-use orc_terminal::{escape, out};
 
 use crate::format_flags::FormatFlags;
 use crate::session::Session;
@@ -138,7 +138,7 @@ impl Sources {
                 let run =
                     control::follow(&*sources, &project, run.unwrap_or(latest), out::line).await?;
                 let verdict = run.describe();
-                out::line(&format!("Run {}: {}", run.number, escape::line(&verdict)));
+                out::finding(&format!("Run {}: {verdict}", run.number));
             }
             Self::Inspect { project } => {
                 let source = sources.await?.inspect(&project).await?;

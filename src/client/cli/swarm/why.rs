@@ -11,7 +11,7 @@ use orc_deploy::containers::diagnosis::{Report, explain};
 use orc_deploy::containers::related::Related;
 use orc_docker_api::health::{Health as _, Problem};
 use orc_scheduler::why::Placement;
-use orc_terminal::{escape, out};
+use orc_terminal::{escape, hints, out};
 
 use crate::deadline::{self, bounded};
 use crate::kube::flags::ClusterFlags;
@@ -70,7 +70,8 @@ impl Why {
         let mut report = Report::default();
         let mut is_on_host = false;
         if self.namespace.is_none() && has_daemon {
-            let project = ProjectFlags::for_daemon(&session.endpoint)
+            let flags = ProjectFlags::for_daemon(&session.endpoint);
+            let loaded = flags
                 .load_options(&[])
                 .and_then(|options| {
                     load(&LoadOptions {
@@ -78,30 +79,27 @@ impl Why {
                         ..options
                     })
                 })
-                .ok();
+                .map(|loaded| loaded.project);
+            let project = flags.or_running(session, loaded).await.ok();
             report = explain(
                 session,
-                project.as_ref().map(|loaded| loaded.project.name.as_str()),
+                project.as_ref().map(|project| project.name.as_str()),
                 &self.name,
             )
             .await?;
-            if let Some(loaded) = &project {
-                let old = old_code(session, &loaded.project, &report).await;
+            if let Some(project) = project.as_ref().filter(|project| !project.files.is_empty()) {
+                let old = old_code(session, project, &report).await;
                 // The diagnosis stands without it.
                 report.findings.extend(old.unwrap_or_default());
             }
             is_on_host = report.cluster_service.is_none()
-                && project.is_some_and(|loaded| {
-                    report
-                        .related
-                        .projects
-                        .contains(loaded.project.name.as_str())
-                });
+                && project
+                    .is_some_and(|project| report.related.projects.contains(project.name.as_str()));
         }
         report
             .findings
             .iter()
-            .for_each(|text| out::line(&escape::text(text)));
+            .for_each(|text| out::line(&escape::text(&hints::complete(text))));
         // Whatever has that name in the cluster belongs to another project.
         if !is_on_host {
             match self
@@ -114,7 +112,10 @@ impl Why {
                 Err(_) if !report.findings.is_empty() => {}
                 placement => {
                     let placement = placement?;
-                    placement.texts.iter().for_each(|text| out::line(text));
+                    placement
+                        .texts
+                        .iter()
+                        .for_each(|text| out::line(&hints::complete(text)));
                     report.related.projects.extend(placement.namespaces);
                     report.related.workloads = placement.workloads;
                     report.related.nodes = placement.nodes;
@@ -172,7 +173,7 @@ fn print_problems(problems: Result<Vec<Problem>>, related: &Related) -> Outcome 
     problems.retain(|problem| problem.is_own_failure() || related.includes(problem));
     for problem in &problems {
         let text = format!("{}: {}", problem.subject(), problem.detail());
-        out::line(&escape::line(&text));
+        out::finding(&text);
     }
     if problems.iter().any(Problem::is_own_failure) {
         return Err(Failure::silent(1));

@@ -10,8 +10,8 @@ use orc_docker_api::health::Health as _;
 use orc_host::swarm::LocalState;
 use orc_host::system::doctor::{Check, Status};
 use orc_host::volume::snapshot::Snapshots as _;
+use orc_terminal::out;
 use orc_terminal::views::info::{lost_address_warning, two_managers_warning};
-use orc_terminal::{escape, out};
 
 use crate::deadline::{self, bounded};
 use crate::session::Session;
@@ -48,7 +48,7 @@ impl Doctor {
                 Status::Failed => "FAIL",
             };
             let colon = if detail.is_empty() { "" } else { ": " };
-            out::line(&escape::line(&format!("{mark:8}{name}{colon}{detail}")));
+            out::finding(&format!("{mark:8}{name}{colon}{detail}"));
         }
         if checks.iter().any(|check| check.status == Status::Failed) {
             return Err(Failure::silent(1));

@@ -47,7 +47,7 @@ pub(crate) fn check_shadowed(
                     Rule::ShadowedVariable,
                     &line_span(&file, line),
                     &name,
-                    "overridden by a different value in the shell environment",
+                    "overridden by a different value in the shell",
                     format!("unset {name} in the shell, or remove the line"),
                 );
             }

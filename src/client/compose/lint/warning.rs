@@ -116,7 +116,7 @@ impl Rule {
             }
             Self::ObsoleteVersion => "`version` is obsolete and ignored",
             Self::MissingBindSource => {
-                "a missing source path is either created as an empty root-owned directory or rejected"
+                "a missing bind source is either created as an empty root-owned directory or rejected"
             }
             Self::PlaintextSecret => {
                 "anyone who can read the file or its history, or `inspect` the container, can read the secret"

@@ -179,7 +179,7 @@ fn failure(output: &Output) -> String {
         // Its own message has an unsalted hash of the values.
         Some(51) => "MAC mismatch: the file was changed without sops".to_owned(),
         Some(128) if only_key().is_some() => {
-            "the source has no key for it: add the source with `--sops-key` or `--allow sops`"
+            "the Git source has no key for it: add the Git source with `--sops-key` or `--allow sops`"
                 .to_owned()
         }
         Some(128) => format!("sops has no key for it, such as SOPS_AGE_KEY_FILE: {words}"),

@@ -123,7 +123,7 @@ pub(crate) fn decide(
     }
     orphans::warn(kept_orphans, project, plan);
     if let Some(service) = rules.coupled_rollback(&decisions) {
-        plan.warn(format!("service {service}: a failure rolls back the whole release, because a network, port or volume is recreated or moves to another service"));
+        plan.warn(format!("service {service}: a failure rolls back the whole deployment, because a network, port or volume is recreated or moves to another service"));
         plan.rolls_back_for = Some(service.to_owned());
     }
     Ok(decisions)

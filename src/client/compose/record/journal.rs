@@ -44,7 +44,7 @@ impl Journal {
             .is_some_and(|undo| undo.stage != Stage::Starting);
         if is_copying && self.entry == Some(Entry::Handover) {
             return Err(Error::conflict(
-                "the takeover from Docker has not finished: repeat `orc up --from-docker`",
+                "the move from Docker has not finished: repeat `orc up --from-docker`",
             ));
         }
         self.entry

@@ -187,7 +187,7 @@ impl Revision {
         let remote = || recorded.digests.first();
         local.or_else(remote).cloned().ok_or_else(|| {
             Error::not_found(format!(
-                "image {} used by {service} in revision {} no longer exists and has no known registry source: build or load it first",
+                "image {} used by {service} in revision {} no longer exists and is in no known registry: build or load it first",
                 recorded.image_id, self.number
             ))
         })

@@ -1,6 +1,6 @@
 //! Rewrites a canonical project so that it runs beside its original, and shares only what the file declares to be outside it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
 use orc_notation::reference::Reference;
@@ -28,7 +28,7 @@ pub(crate) fn rewrite(
     }
     own_resources(&mut compose, name, notes);
     own_images(&mut compose, original, name, separator);
-    follow_containers(&mut compose, original, separator)?;
+    follow_containers(&mut compose, original, name, separator)?;
     let addresses = Addresses::assign(&mut compose, original, name, &copy.settings.ports);
     for (key, service) in members_mut(&mut compose, "/services") {
         let mut note = |text: &str| notes.push(format!("service {key}: {text}"));
@@ -46,12 +46,15 @@ pub(crate) fn rewrite(
         }
         let first = format!("{separator}{key}{separator}1");
         // Other services may know it by its generated name too.
-        if service["container_name"].is_null() {
-            service["container_name"] = format!("{original}{first}").into();
+        let containers = match service["container_name"].as_str() {
+            Some(written) => spellings(written, original, name),
+            None => [format!("{original}{first}")].into(),
+        };
+        for container in containers {
+            service["container_name"] = container.as_str().into();
+            release_addresses(service);
+            copy.containers.insert(container, first.clone());
         }
-        let container = service["container_name"].as_str().map(str::to_owned);
-        copy.containers.extend(container.map(|name| (name, first)));
-        release_addresses(service);
         if remove_proxy_settings(service) {
             note("its labels and variables for a reverse proxy are removed");
         }
@@ -62,6 +65,12 @@ pub(crate) fn rewrite(
     copy.ports = addresses.ports();
     tree.update(compose);
     Ok(())
+}
+
+/// A container's name as the copy's files give it, and as the original's do. They differ if it contains
+/// `${COMPOSE_PROJECT_NAME}`.
+fn spellings(container: &str, original: &str, project: &str) -> BTreeSet<String> {
+    [container.to_owned(), container.replace(project, original)].into()
 }
 
 fn own_resources(compose: &mut Value, project: &str, notes: &mut Vec<String>) {
@@ -163,12 +172,20 @@ fn own_images(compose: &mut Value, original: &str, project: &str, separator: cha
 }
 
 /// Turns `container:NAME` into the service of that container. The name would be the original's.
-fn follow_containers(compose: &mut Value, original: &str, separator: char) -> Result<()> {
+fn follow_containers(
+    compose: &mut Value,
+    original: &str,
+    project: &str,
+    separator: char,
+) -> Result<()> {
     let mut services = BTreeMap::new();
     for (key, service) in members_mut(compose, "/services") {
         let generated = format!("{original}{separator}{key}{separator}1");
-        let name = service["container_name"].as_str().unwrap_or(&generated);
-        services.insert(name.to_owned(), key.clone());
+        let names = match service["container_name"].as_str() {
+            Some(written) => spellings(written, original, project),
+            None => [generated].into(),
+        };
+        services.extend(names.into_iter().map(|name| (name, key.clone())));
     }
     for (key, service) in members_mut(compose, "/services") {
         for kind in ["network_mode", "ipc", "pid"] {

@@ -281,7 +281,7 @@ impl NamespaceRestore<'_> {
         }
         if self.is_clone() && ROUTE_KINDS.contains(&kind.as_str()) {
             out::note(&format!(
-                "{} is left out, because it would take over host names or ports",
+                "{} is left out, because it would use the original's host names or ports",
                 title(&object)
             ));
             return None;

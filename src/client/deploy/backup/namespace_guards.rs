@@ -33,7 +33,7 @@ pub(super) fn reason_to_skip(object: &Value, existing: Existing) -> Option<&'sta
             Some("stays as it is now")
         }
         "RoleBinding" if subjects.any(is_outsider) => {
-            Some("is left out, because it grants access from outside the namespace")
+            Some("is left out, because it allows access from outside the namespace")
         }
         "Role" | "RoleBinding" if existing.deployment => {
             Some("is left out, because it was removed after the backup")

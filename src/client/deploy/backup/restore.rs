@@ -248,7 +248,7 @@ impl Restore {
             }
             return guards::check_pod_security(context, images).await;
         };
-        let origin = format!("{author} deployed this release with a kubeconfig");
+        let origin = format!("{author} deployed this revision with a kubeconfig");
         if !self.is_temporary() {
             out::warning(&format!(
                 "{origin}: read its Compose file before you run `orc up` on it with your rights"

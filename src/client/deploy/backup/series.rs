@@ -183,7 +183,7 @@ pub fn latest<'b>(backups: &'b [Backup], own: &Deployment, needs_own: bool) -> R
     if series.is_empty() {
         if origins.len() > usize::from(!needs_own) {
             return Err(Error::invalid(format!(
-                "the repository has no backup of this deployment, only of {}: select one with an ID from `orc backup ls`",
+                "the repository has no backup of this series, only of {}: select one with an ID from `orc backup ls`",
                 origins.join(", ")
             )));
         }

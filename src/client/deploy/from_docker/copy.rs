@@ -88,7 +88,7 @@ pub(super) async fn check(context: &ProjectContext<'_>, up: &Up, moves: &mut Mov
             && moves.volumes.contains_key(&volume.name)
         {
             problems.push(format!(
-                "volume {} would be empty in its storage class: take it over as a local volume",
+                "volume {} would be empty in its storage class: move it as a local volume",
                 volume.name
             ));
         }

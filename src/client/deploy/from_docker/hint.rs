@@ -45,7 +45,7 @@ impl Found {
     pub(crate) fn check_writer(&self) -> Result<()> {
         Error::all(self.writer.iter().map(|(container, path)| {
             Error::conflict(format!(
-                "Docker's container {container} is running on {path}: stop it, take the project over with `{}`, or share the data with `--allow-empty-volumes`",
+                "Docker's container {container} is running on {path}: stop it, move the project to orc with `{}`, or share the data with `--allow-empty-volumes`",
                 self.command()
             ))
         }))

@@ -76,7 +76,7 @@ pub(super) async fn stop(
 
 fn changed() -> Error {
     Error::conflict(
-        "the project's containers were started or replaced in Docker during the takeover: stop the tool that manages them",
+        "the project's containers were started or replaced in Docker during the move: stop the tool that manages them",
     )
 }
 

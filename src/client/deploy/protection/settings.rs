@@ -141,7 +141,7 @@ pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
         None if !project.files.is_empty() => describe(project, is_on_cluster)?,
         None => {
             return Err(Error::not_found(format!(
-                "project {} has no recorded release: run the command in its directory",
+                "project {} has no recorded revision: run the command in its directory",
                 project.name
             )));
         }

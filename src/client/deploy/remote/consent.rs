@@ -105,7 +105,7 @@ fn describe(remote: &RemoteInfo) -> String {
         texts.iter().map(line).collect()
     };
     format!(
-        "These files come from remote sources:{}\nThey request access that you should grant only to sources you trust:{}",
+        "These files are remote:{}\nThey request access that you should give only to files you trust:{}",
         lines(&remote.sources),
         lines(&remote.access_requests)
     )

@@ -46,7 +46,7 @@ async fn histories(objects: &dyn Objects, namespace: &str) -> Result<Vec<String>
     });
     Ok(secrets
         .iter()
-        .map(|secret| format!("release history (Secret kube-system/{})", secret.name()))
+        .map(|secret| format!("revision history (Secret kube-system/{})", secret.name()))
         .collect())
 }
 

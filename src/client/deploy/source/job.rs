@@ -104,7 +104,7 @@ async fn open<'a>(
     }
     if job.source.cluster && context.location == Location::Host {
         return Err(Error::conflict(
-            "the project has left the cluster: its host takes the source over",
+            "the project has left the cluster: its Git source moves to its host",
         ));
     }
     Ok(context)
@@ -130,13 +130,13 @@ async fn release(
         .inspect(&named.name.parse()?)
         .await?;
     if !source.runs.iter().any(|stored| stored.is_attempt(run)) {
-        return Err(Error::conflict("another manager has taken over the run"));
+        return Err(Error::conflict("another manager continues the run"));
     }
     if run.request.action == Action::Push && source.paused.is_some() {
         out::note("The source was paused");
         return Ok(Report::new(
             Status::Skipped,
-            "was not deployed, because the source was paused".into(),
+            "was not deployed, because the Git source was paused".into(),
         ));
     }
     let switch = async |commit: &str| export(checkout, cache, commit).await;

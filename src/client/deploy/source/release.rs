@@ -60,7 +60,7 @@ pub(super) fn check_environment(project: &Project, record: &Record) -> Result<()
         .filter(|last| last.protected && record.location.is_some() && own != Some(&last.name));
     Error::all(other.map(|last| {
         Error::denied(format!(
-            "project {} is a protected environment: add its source with `--env-name {}`",
+            "project {} is a protected environment: add its Git source with `--env-name {}`",
             project.name, last.name
         ))
     }))
@@ -187,7 +187,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
                 .interrupt()
                 .await?;
             return Err(Error::timeout(format!(
-                "the release did not end within the source's timeout of {}",
+                "the deployment did not end within the Git source's timeout of {}",
                 format_duration(limit)
             )));
         };

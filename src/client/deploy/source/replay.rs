@@ -57,7 +57,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
                 return Ok(Report::new(
                     Status::Blocked,
                     format!(
-                        "needs access to the host that the source no longer has: {}",
+                        "needs access to the host that the Git source no longer has: {}",
                         allow_flags(&missing)
                     ),
                 ));

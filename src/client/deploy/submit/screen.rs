@@ -149,7 +149,7 @@ pub(crate) fn print(project: &str, notice: &Notice) {
         ),
         Notice::Cancelled(holder) => format!("Cancelled {}", describe(holder)),
         Notice::NothingToCancel => format!("No command is changing project {project}"),
-        Notice::SourceResumed => format!("Resumed the source of project {project}"),
+        Notice::SourceResumed => format!("Resumed the Git source of project {project}"),
         Notice::CanaryPassed(service) => {
             format!("The canary of {service} has passed: the daemon continues the update")
         }
@@ -205,7 +205,7 @@ pub(crate) fn print(project: &str, notice: &Notice) {
             format!("Returning to the earlier value of {}", names.join(", "))
         }
         Notice::SourcePaused => format!(
-            "Paused the source of project {project}: `orc source sync {project}` resumes it"
+            "Paused the Git source of project {project}: `orc source sync {project}` resumes it"
         ),
         Notice::Addresses(rows) => {
             let width = rows
@@ -236,7 +236,7 @@ pub(super) fn going_to_remove(names: &[String]) -> String {
 
 fn describe(holder: &Holder) -> String {
     let mut text = match (holder.origin, holder.command.as_str()) {
-        (Origin::Source, _) => "a run of the project's source".to_owned(),
+        (Origin::Source, _) => "a run of the project's Git source".to_owned(),
         (_, "") => "a command".to_owned(),
         (_, command) => format!("`{command}`"),
     };

@@ -67,7 +67,7 @@ async fn confirm(
 
 /// For a command that deploys the project's files.
 pub async fn confirm_takeover(context: &ProjectContext<'_>) -> Result<()> {
-    confirm_change(context, "takes over its containers").await
+    confirm_change(context, "replaces its containers").await
 }
 
 /// `effect` continues "this command". Without files, the user has selected the project by its name.

@@ -13,12 +13,15 @@ use orc_compose::record::Location;
 use orc_compose::record::paths::written_volumes;
 use orc_compose::state::labels;
 use orc_compose::worktree::checkout::Checkout;
-use orc_compose::worktree::{PORTS, SETTINGS_FILE, Stored, WorktreeCopy, port_candidates};
+use orc_compose::worktree::{
+    PORTS, SETTINGS_FILE, Settings, Stored, WorktreeCopy, port_candidates,
+};
 use orc_host::container::Container;
 use orc_host::volume::is_data_path;
 use orc_terminal::{escape, out};
 
 use crate::connection::Connection;
+use crate::context::ProjectContext;
 use crate::protection::environment::ask;
 use crate::select;
 use crate::worktree::repository;
@@ -63,13 +66,9 @@ pub async fn establish(connection: &dyn Connection, project: &Project, yes: bool
     if stored.copies.contains(settings) {
         return Ok(false);
     }
-    stored.copies.retain(|other| {
-        (&other.directory, &other.daemon) != (&settings.directory, &settings.daemon)
-    });
+    remove_entry(&mut stored, settings);
     stored.copies.push(settings.clone());
-    let path = directory.join(SETTINGS_FILE);
-    let text = serde_json::to_string_pretty(&stored)? + "\n";
-    write_atomic(&path, text.as_bytes(), Durability::Synced)?;
+    store(directory, &stored)?;
     if copy.is_new {
         out::note(&format!(
             "This worktree runs project {name}, a copy of {}",
@@ -80,6 +79,36 @@ pub async fn establish(connection: &dyn Connection, project: &Project, yes: bool
         }
     }
     Ok(true)
+}
+
+/// Undoes [`establish`] after a failure, unless the copy has something that `down` must find.
+pub async fn forget_if_empty(context: &ProjectContext<'_>) -> Result<()> {
+    if let Some(copy) = &context.project.worktree
+        && let Some(directory) = &copy.checkout.linked
+        && !context.options.dry_run
+        && context.is_empty().await?
+    {
+        let mut stored = Stored::read(&LocalFiles, directory)?;
+        remove_entry(&mut stored, &copy.settings);
+        store(directory, &stored)?;
+        out::note("This worktree runs no copy");
+    }
+    Ok(())
+}
+
+fn remove_entry(stored: &mut Stored, settings: &Settings) {
+    stored.copies.retain(|other| {
+        (&other.directory, &other.daemon) != (&settings.directory, &settings.daemon)
+    });
+}
+
+fn store(directory: &Path, stored: &Stored) -> Result<()> {
+    let text = serde_json::to_string_pretty(stored)? + "\n";
+    write_atomic(
+        &directory.join(SETTINGS_FILE),
+        text.as_bytes(),
+        Durability::Synced,
+    )
 }
 
 /// The container that `name` means in `directory`: the copy's, if the original has a container of that name.

@@ -8,7 +8,7 @@ use crate::{escape, out};
 /// Prints each finding, then a summary.
 pub fn print(report: &CheckReport) {
     for finding in &report.findings {
-        out::line(&escape::line(&format_finding(finding)));
+        out::finding(&format_finding(finding));
         let outcome = match finding.outcome {
             CheckOutcome::Unresolved => "not repaired",
             CheckOutcome::Repaired => "repaired",
