@@ -1,7 +1,7 @@
 #!/bin/bash
 # Shows orc on this machine: the `counter` example up, its containers, its page twice, and down again; then `visits`,
 # whose image orc builds; then `counter` once more, in a lab, where it grows from one host to three and keeps its data,
-# also through a broken release and its rollback.
+# also through a broken revision and its rollback.
 # Keeps everything under its own roots, so that an orc that runs already is not touched.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -51,9 +51,9 @@ on n1 orc up -d --wait --scale web=3
 on n1 orc stack ps counter
 page=$(show curl -sS "$(address n3):5000")
 echo "$page"
-[[ $page == *' 3 times'* ]] || { echo 'the count did not survive the handover' >&2; exit 1; }
+[[ $page == *' 3 times'* ]] || { echo 'the count did not survive the move' >&2; exit 1; }
 broken='services: {web: {command: python3 -c "import missing", restart: "no"}}'
-if on n1 orc up -d --wait --scale web=3 -f compose.yaml -f - <<<"$broken"; then echo 'the broken release succeeded' >&2; exit 1; fi
+if on n1 orc up -d --wait --scale web=3 -f compose.yaml -f - <<<"$broken"; then echo 'the broken revision succeeded' >&2; exit 1; fi
 on n1 orc compose history
 on n1 orc compose rollback --wait
 on n1 orc compose data

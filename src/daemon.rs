@@ -256,7 +256,7 @@ async fn serve(
         process,
     ));
     let jobs: Arc<dyn Jobs> = releases.clone();
-    tasks.spawn("resume releases", projects::resume(daemon.clone()));
+    tasks.spawn("resume deployments", projects::resume(daemon.clone()));
     job_slot.set(&jobs);
     let sources = Arc::new(orc_source::Service::new(
         daemon.clone(),

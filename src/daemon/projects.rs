@@ -92,7 +92,7 @@ pub(super) async fn resume(daemon: Arc<Daemon>) {
             if let Ok(record) = daemon.project_record(name, false).await
                 && let Err(error) = orc_projects::resume::start(&client, name, &record).await
             {
-                tracing::debug!(%error, project = name, "cannot resume the release yet");
+                tracing::debug!(%error, project = name, "cannot resume the deployment yet");
                 open.push(name);
             }
         }

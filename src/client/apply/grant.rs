@@ -50,7 +50,7 @@ impl Grant<'_> {
             && ["edit", "admin", "cluster-admin"].contains(&self.role)
         {
             return Err(Error::invalid(
-                "whoever may write in kube-system controls the cluster: choose another --scope, or omit it to grant that",
+                "whoever may write in kube-system controls the cluster: choose another --scope, or omit it to allow that",
             ));
         }
         objects

@@ -42,7 +42,7 @@ pub(crate) fn accept<F>(
 where
     F: Future<Output = ()> + Send,
 {
-    let invalid = || Error::invalid("this route requires a WebSocket handshake");
+    let invalid = || Error::invalid("this endpoint requires a WebSocket handshake");
     let key = is_requested(request).then_some(header(request.headers(), SEC_WEBSOCKET_KEY));
     let accept = derive_accept_key(key.ok_or_else(invalid)?.as_bytes())
         .parse()

@@ -17,7 +17,11 @@ use tokio::time::{Instant, sleep};
 /// A condition's type, and its reason and message while it is false.
 type Condition = [&'static str; 3];
 
-const DUTIES: Condition = ["DutyFailing", "DutiesRunning", "no duty is failing"];
+const DUTIES: Condition = [
+    "DutyFailing",
+    "DutiesRunning",
+    "no background task is failing",
+];
 const DATA_ROOT: Condition = ["NotWritable", "Writable", "the data root can be written"];
 const WRITE_INTERVAL: Duration = Duration::from_secs(15);
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -83,7 +87,7 @@ async fn report(
 fn duty_message(names: &[&str]) -> Option<String> {
     (!names.is_empty()).then(|| {
         let names = names.join(", ");
-        format!("background work keeps failing ({names}): see the daemon's log there")
+        format!("a background task keeps failing ({names}): see the daemon's log there")
     })
 }
 

@@ -217,7 +217,7 @@ impl Member {
             .spawn("resource meter", member.meter.clone().run());
         member
             .tasks
-            .spawn("takeover notice", member.former.clone().run());
+            .spawn("failover notice", member.former.clone().run());
         Ok(member)
     }
 

@@ -120,7 +120,7 @@ impl FormerCluster {
             };
             // Failing is normal: the manager is probably gone for good.
             if let Err(error) = self.advance(notice).await {
-                tracing::debug!(%error, "report the takeover to the former manager");
+                tracing::debug!(%error, "report the failover to the former manager");
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
             Ok(())

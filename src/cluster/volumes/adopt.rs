@@ -148,7 +148,7 @@ pub async fn check_host_project(
         .find(|container| container.spec.sandbox.is_none())
     {
         Some(container) => Err(Error::conflict(format!(
-            "project {project} runs outside the cluster on node {node}, and its container {} uses the same volume: on that node, hand it over with `orc up --cluster` or remove it with `orc down`",
+            "project {project} runs outside the cluster on node {node}, and its container {} uses the same volume: move it with `orc up --cluster` on that node, or remove it with `orc down` there",
             container.name
         ))),
         None => Ok(()),

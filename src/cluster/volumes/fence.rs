@@ -104,7 +104,7 @@ pub(super) fn taken_over(cache: &Cache, records: &StandbyRecords) -> Held {
                 && TAKEN_OVER.items(&**object).any(|volume| volume == name)
             {
                 let reason = format!(
-                    "node {node} has taken over, so the manager's tasks on this outdated data are stopped: run `orc swarm leave --force` here, or `orc node rm --force {node}` to serve it again"
+                    "there was a failover to node {node}, so the manager's tasks on this outdated data are stopped: run `orc swarm leave --force` here, or `orc node rm --force {node}` to serve it again"
                 );
                 taken.insert(name.clone(), reason);
             }
@@ -164,7 +164,7 @@ pub(super) async fn run(
                             tracing::warn!(%error, "ignoring an unreadable standby record");
                             doubted = Some(Held::new());
                         }
-                        errors.push(error.within("check whether a standby copy has taken over"));
+                        errors.push(error.within("check for a failover to a standby copy"));
                     }
                 }
             }
@@ -172,7 +172,7 @@ pub(super) async fn run(
                 match read_taken_over(cluster).await {
                     Ok(volumes) => taken = volumes,
                     // The leader's loop reads the same, and warns.
-                    Err(error) => tracing::debug!(%error, "look for takeover notices"),
+                    Err(error) => tracing::debug!(%error, "look for failover notices"),
                 }
             }
             // Before the tasks stop, so that the agent does not restart them.
@@ -181,7 +181,7 @@ pub(super) async fn run(
                 held.send_replace(Some(volumes));
             }
             if let Err(error) = stop_tasks(host, &taken).await {
-                errors.push(error.within("stop the tasks whose volumes were taken over"));
+                errors.push(error.within("stop the tasks whose volumes have failed over"));
             }
             Error::all(errors)
         })

@@ -126,7 +126,7 @@ impl StandbyRecord {
     pub(super) fn doubt(&self) -> Option<String> {
         let node = self.unconfirmed.first()?;
         Some(format!(
-            "node {node} has not answered since the manager restarted, and may have taken over: if it has, run `orc swarm leave --force` here; if it is lost, run `orc node rm --force {node}`"
+            "node {node} has not answered since the manager restarted, and there may have been a failover to it: if so, run `orc swarm leave --force` here; if it is lost, run `orc node rm --force {node}`"
         ))
     }
 

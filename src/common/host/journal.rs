@@ -78,13 +78,13 @@ impl Entry {
         }
         Err(Error::conflict(match self {
             Self::Handover => {
-                "the handover between the host and the cluster has not finished: run `orc up`"
+                "the move between the host and the cluster has not finished: run `orc up`"
                     .to_owned()
             }
             Self::Move { volume } => format!("volume {volume} is being moved: wait for that"),
             Self::Failover { volume } => format!("volume {volume} is failing over: wait for that"),
             Self::Takeover { volume } => format!(
-                "volume {volume} is outdated, because another server has taken over: see `orc doctor`"
+                "volume {volume} is outdated after a failover to another server: see `orc doctor`"
             ),
             Self::Restore(restore) => format!(
                 "the restore of backup {:.8} has not finished: run `orc backup restore --force`",

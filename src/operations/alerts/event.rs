@@ -89,8 +89,8 @@ impl Event {
         let title = match self.state {
             State::Firing => "Needs attention",
             State::Resolved => "Resolved",
-            State::Succeeded => "Released",
-            State::Failed => "Release failed",
+            State::Succeeded => "Deployed",
+            State::Failed => "Deployment failed",
             State::RolledBack => "Rolled back",
         };
         let (is_cluster, subject, detail) = match &self.subject {

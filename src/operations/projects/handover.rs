@@ -161,7 +161,7 @@ pub(crate) async fn interrupt(to: &ProjectContext<'_>) -> Result<()> {
     if let Some(mut progress) = to.turn.stage::<Progress>() {
         progress
             .failure
-            .get_or_insert_with(|| Error::unavailable("the handover was interrupted"));
+            .get_or_insert_with(|| Error::unavailable("the move was interrupted"));
         to.turn.set_stage(Some(progress));
     }
     resume(to).await

@@ -56,7 +56,7 @@ pub(crate) async fn source(context: &ProjectContext<'_>) -> Result<Option<Arc<dy
 pub(crate) async fn pause(context: &ProjectContext<'_>, command: &str) -> Result<()> {
     if let Some(sources) = source(context).await? {
         let paused = sources.pause(&context.project.name.parse()?, command).await;
-        paused.context(|| "pause the project's source")?;
+        paused.context(|| "pause the project's Git source")?;
         context.notice(Notice::SourcePaused);
     }
     Ok(())
@@ -67,7 +67,9 @@ pub(crate) async fn follow_project(context: &ProjectContext<'_>) {
     if let Ok(Some(sources)) = source(context).await
         && let Err(error) = async { sources.poll(&context.project.name.parse()?).await }.await
     {
-        context.warn(&format!("the project's source has not moved yet: {error}"));
+        context.warn(&format!(
+            "the project's Git source has not moved yet: {error}"
+        ));
     }
 }
 

@@ -124,7 +124,7 @@ impl Projects for Session {
         }))?;
         ended
             .await
-            .map_err(|_| Error::internal("the job that judges the revision has died"))
+            .map_err(|_| Error::internal("the job that watches the revision has died"))
     }
 
     async fn submit(&self, project: &str, mut request: Request) -> Result<Stream<Event>> {

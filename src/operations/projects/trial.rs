@@ -22,7 +22,7 @@ pub(crate) async fn as_of_now(
     let (named, turn) = (world.named(project), Turn::internal(project, world.now()));
     let context = &ProjectContext::internal(world, &named, select::target(location), &turn);
     if let Err(error) = optional(update(context, &mut record)).await {
-        tracing::debug!(%error, project, "cannot judge the latest revision");
+        tracing::debug!(%error, project, "cannot tell whether the latest revision has succeeded");
     }
     record
 }
@@ -52,7 +52,9 @@ pub(crate) async fn watch(world: World, project: String, location: Location) {
         match ended.await {
             Ok(Ok(Standing::Proven)) | Err(_) => return,
             Ok(Ok(Standing::Failed | Standing::Stopped) | Err(_)) if is_late => return,
-            Ok(Err(error)) => tracing::debug!(%error, project, "cannot judge the latest revision"),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, project, "cannot tell whether the latest revision has succeeded");
+            }
             Ok(Ok(_)) => {}
         }
     }

@@ -228,7 +228,7 @@ impl Service {
             match self.store.write_log(&log, record.source.cluster).await {
                 Ok(()) => *stored = Some(log),
                 Err(error) => {
-                    tracing::warn!(%error, "cannot store the log of source {}", source.project);
+                    tracing::warn!(%error, "cannot store the log of Git source {}", source.project);
                 }
             }
         }

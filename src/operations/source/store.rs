@@ -20,7 +20,7 @@ pub(crate) struct Store {
 
 fn not_found(project: &str) -> Error {
     Error::not_found(format!(
-        "project {project} has no source: see `orc source ls`"
+        "project {project} has no Git source: see `orc source ls`"
     ))
 }
 

@@ -104,7 +104,7 @@ pub(crate) async fn serve(
         .await;
     if let Some(mut predecessor) = sockets.predecessor {
         let confirmed = predecessor.write_all(protocol::ACK);
-        confirmed.context(|| "confirm the takeover to the previous proxy")?;
+        confirmed.context(|| "confirm the replacement to the previous proxy")?;
     }
 
     let mut stop = std::pin::pin!(stop);
@@ -209,7 +209,7 @@ impl Process {
                 };
                 match takeover::hand_over(&mut stream, &sockets, &handover).await {
                     Ok(()) => return Some(stream),
-                    Err(error) => tracing::warn!(%error, "a new proxy failed to take over"),
+                    Err(error) => tracing::warn!(%error, "a new proxy failed to replace this one"),
                 }
             }
         }

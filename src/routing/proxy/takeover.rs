@@ -55,7 +55,7 @@ pub(crate) async fn acquire(path: &Path) -> Result<AcquiredSockets> {
         Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unavailable) => {
             bind(path).context(|| format!("listen on {}", path.display()))
         }
-        result => result.context(|| format!("take over from the proxy at {}", path.display())),
+        result => result.context(|| format!("replace the proxy at {}", path.display())),
     }
 }
 

@@ -166,7 +166,7 @@ fn conditions(observed: &HostSnapshot, old: &Value, now: Time) -> Vec<Value> {
         (
             "True",
             "KubeletHasInsufficientMemory",
-            "the node is low on memory and takes no new tasks: find the cause with `orc stats`, and set memory limits",
+            "the node is low on memory and takes no new tasks: find the cause with `orc stats` there, and set memory limits",
         )
     } else {
         (
@@ -192,7 +192,7 @@ fn conditions(observed: &HostSnapshot, old: &Value, now: Time) -> Vec<Value> {
         (
             "True",
             "KubeletHasInsufficientPID",
-            "the node is low on process IDs and takes no new tasks: find the cause with `orc stats`, and set PID limits",
+            "the node is low on process IDs and takes no new tasks: find the cause with `orc stats` there, and set PID limits",
         )
     } else {
         (

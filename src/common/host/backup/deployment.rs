@@ -156,7 +156,7 @@ impl Deployment {
             _ => return Ok(()),
         };
         Err(Error::conflict(format!(
-            "{reason}, so it is not backed up: if it replaces that deployment, run `orc backup take-over`"
+            "{reason}, so it is not backed up: if it replaces that copy, run `orc backup take-over`"
         )))
     }
 

@@ -114,7 +114,7 @@ pub(crate) fn effective(
         .sum();
     if size > MAX_ARGUMENT_BYTES {
         return Err(Error::exhausted(format!(
-            "arguments and environment are too large: {size} bytes, the kernel limit is {MAX_ARGUMENT_BYTES}"
+            "arguments and environment variables are too large: {size} bytes, the kernel limit is {MAX_ARGUMENT_BYTES}"
         )));
     }
     Ok(effective)

@@ -45,7 +45,7 @@ impl<A: Address> std::fmt::Display for UsedRange<A> {
         match &self.used_by {
             UsedBy::Network(name) => write!(f, "{} of network `{name}`", self.subnet),
             UsedBy::Link(link) => write!(f, "{} on host interface {link}", self.subnet),
-            UsedBy::Route(link) => write!(f, "the host's route to {} via {link}", self.subnet),
+            UsedBy::Route(link) => write!(f, "the host's IP route to {} via {link}", self.subnet),
             UsedBy::PolicyRoute(link) => {
                 write!(f, "the host's policy route to {} via {link}", self.subnet)
             }

@@ -221,7 +221,7 @@ fn check_route(from: IpAddr, to: IpAddr, prefix: u8) -> Result<()> {
         return Ok(());
     }
     Err(Error::conflict(format!(
-        "another route, such as a VPN's, covers {from}/{prefix} (see `ip route get {to}`): run `sudo ip rule add to {from}/{prefix} lookup main protocol kernel`, or move orc's networks with `bip` and `default-address-pools` in daemon.json"
+        "another IP route, such as a VPN's, covers {from}/{prefix} (see `ip route get {to}`): run `sudo ip rule add to {from}/{prefix} lookup main protocol kernel`, or move orc's networks with `bip` and `default-address-pools` in daemon.json"
     )))
 }
 

@@ -67,7 +67,7 @@ impl StageState {
         }
         match self.environment.bytes() > MAX_ENVIRONMENT_BYTES {
             true => Err(Error::exhausted(format!(
-                "the environment exceeds {MAX_ENVIRONMENT_BYTES} bytes, which is too large to start a process"
+                "the environment variables exceed {MAX_ENVIRONMENT_BYTES} bytes, which is too large to start a process"
             ))),
             false => Ok(()),
         }

@@ -457,7 +457,7 @@ impl<'a> Coverage<'a> {
         };
         Ok(match kind {
             PathKind::Missing => Some(format!(
-                "{name} no longer exists: if the project's directory has moved, run `orc up` there"
+                "{name} no longer exists: if the project's directory has moved, run `orc up` in the new one"
             )),
             PathKind::Special => None,
             _ if self.has_path(node, path) => None,

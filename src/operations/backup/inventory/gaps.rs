@@ -62,7 +62,7 @@ pub(super) fn read_only_paths(state: &ProjectState<'_>) -> Vec<String> {
         .filter(|(_, path)| !project.cluster && !path.writable && path.mounts.iter().any(is_gone));
     gone.map(|(relative, _)| {
         format!(
-            "{relative} no longer exists: if the project's directory has moved, run `orc up` there"
+            "{relative} no longer exists: if the project's directory has moved, run `orc up` in the new one"
         )
     })
     .collect()

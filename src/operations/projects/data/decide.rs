@@ -270,7 +270,7 @@ impl Case<'_> {
         });
         let good = good.map(|good| {
             format!(
-                "what the last good release had at {} is left behind in {}",
+                "what the last good revision had at {} is left behind in {}",
                 mount.target,
                 good.display()
             )

@@ -94,7 +94,7 @@ pub(crate) async fn warn_before_start(context: &ProjectContext<'_>, named: &[Str
             && let Some(text) = loss(&data, mount, &state)
         {
             context.warn(&format!(
-                "service {}: {text}; if the project's directory has moved, run `orc up` there",
+                "service {}: {text}; if the project's directory has moved, run `orc up` in the new one",
                 mount.service
             ));
         }

@@ -424,7 +424,7 @@ pub(crate) async fn add(
             placement::pin(service, &server.local_node);
         } else if let Some(node) = node {
             let message = explain(&format!(
-                "ties the service to node {}",
+                "pins the service to node {}",
                 server.node_name(&node)
             ));
             ties.added

@@ -66,11 +66,11 @@ impl Undo {
                 Ok((number, restored)) => {
                     self.restored = restored;
                     self.failure
-                        .within(format!("the release was rolled back to revision {number}"))
+                        .within(format!("the project was rolled back to revision {number}"))
                 }
                 Err(error) => with_cause(
                     &self.failure,
-                    format!("cannot roll back the release: {error}"),
+                    format!("cannot roll back the deployment: {error}"),
                 ),
             };
         }

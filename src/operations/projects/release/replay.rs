@@ -216,7 +216,7 @@ pub(super) async fn restore_data(
         if let Some(good) = recorded.good_path(mount)
             && is_on_server(context, good).await
         {
-            warnings.insert(format!("{relative} returns to {}, and what the failed release wrote is left behind in {mount}", good.display()));
+            warnings.insert(format!("{relative} returns to {}, and what the failed revision wrote is left behind in {mount}", good.display()));
             mount.source = DataSource::Path(good.clone());
         }
         if is_replaced(mount)

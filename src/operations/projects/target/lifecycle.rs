@@ -51,7 +51,7 @@ pub(crate) async fn change_state(
         && let Err(error) = push::resume(context).await
     {
         context.warn(&format!(
-            "the project's source may still be paused: {error}"
+            "the project's Git source may still be paused: {error}"
         ));
     }
     if plan.is_empty() && matches!(goal, Goal::Kill(_)) {

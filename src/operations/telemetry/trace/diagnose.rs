@@ -185,9 +185,11 @@ impl Diagnosis<'_> {
                 ))
             }
             None if is_internal => Failed(format!(
-                "{source} is only on internal networks ({source_networks}), which have no route to {target}"
+                "{source} is only on internal networks ({source_networks}), which have no IP route to {target}"
             )),
-            None => Passed(format!("{source} has a route through {source_networks}")),
+            None => Passed(format!(
+                "{source} has an IP route through {source_networks}"
+            )),
         }
     }
 

@@ -45,7 +45,7 @@ test("a sync releases a commit, and a failed one shows its log", async () => {
 
 test("a rollback needs no checkout, and pauses the source", async () => {
   await link(page, "Revisions").click();
-  assert.match(await click("Roll back", "shop to revision 1"), /Paused the source/);
+  assert.match(await click("Roll back", "shop to revision 1"), /Paused the Git source/);
   assert.equal(inside("cat /run/secrets/key"), "first");
   await link(page, "Source").click();
   await shows(region(page, "Source"), "paused by `rollback`");

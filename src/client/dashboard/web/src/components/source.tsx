@@ -101,12 +101,12 @@ export function Source({ name }: { name: string }): VNode {
           columns={[
             ["Repository", () => source.settings.repository],
             ["Commit", () => source.deployed?.commit.slice(0, 12), "wide"],
-            ["Host access", () => source.settings.grants.join(", ") || "none", "wide"],
+            ["Grants", () => source.settings.grants.join(", ") || "none", "wide"],
             ["Status", () => summary],
           ]}
         />
       </Section>
-      <Section title="Releases">
+      <Section title="Runs">
         <div class="stack">
           {source.runs.toReversed().map((run, index) => (
             <RunCard key={run.number} project={name} run={run} isLatest={index === 0} />

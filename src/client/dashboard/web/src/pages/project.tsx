@@ -89,7 +89,7 @@ function ProjectActions({ name }: { name: string }): VNode {
       {button("Restart", WARNINGS.restart)}
       {button(
         "Redeploy",
-        "The images of the last good release are pulled again, and all containers are replaced. Their data stays.",
+        "The images of the last good revision are pulled again, and all containers are replaced. Their data stays.",
       )}
       {button("Stop", WARNINGS.stop)}
       {button("Remove", WARNINGS.remove)}
