@@ -9,8 +9,17 @@ use std::borrow::Cow;
 use parking_lot::Mutex;
 
 const START: &str = "`orc ";
-/// These need no daemon, or are not for the user to run.
-const UNSELECTED: [&str; 5] = ["completion", "context", "lab", "login", "system dial-stdio"];
+/// These need no daemon, act only on the host that runs them, or are not for the user to run.
+const UNSELECTED: [&str; 8] = [
+    "completion",
+    "context",
+    "daemon",
+    "lab",
+    "login",
+    "system dial-stdio",
+    "system install",
+    "system uninstall",
+];
 
 static SELECTION: Mutex<Option<Selection>> = Mutex::new(None);
 
@@ -98,6 +107,7 @@ mod tests {
             "the data root cannot be written: run `orc doctor` there",
             "`orc daemon` acts on this host",
             "use `orc --context NAME kube clone`, or see `orc up --help` and `orc context ls`",
+            "configure its init system to run `orc daemon run` at boot",
             "an open `orc quote",
         ] {
             assert_eq!(selection.complete(message), message);
