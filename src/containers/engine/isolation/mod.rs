@@ -6,6 +6,7 @@
 
 pub(crate) mod apparmor;
 pub(crate) mod netstack;
+mod runsc;
 mod selinux;
 mod systemd;
 pub(crate) mod users;
@@ -137,10 +138,8 @@ pub(crate) fn external_runtime(
             runtime.path.display()
         ))
     })?;
-    Ok(Some(OciRuntime {
-        path,
-        args: runtime.args.clone(),
-    }))
+    let args = runtime.args.clone();
+    Ok(Some(runsc::with_defaults(OciRuntime { path, args })))
 }
 
 /// The isolation of each process in a starting or running container.
