@@ -204,7 +204,7 @@ async fn is_untouched(context: &ProjectContext<'_>, before: &Observed, service: 
             .is_ok_and(|now| running(&now) == stable)
 }
 
-/// `previous_hash` is that of the container which the update replaced.
+/// `previous_hash` is that of the container which the update replaced, unless only its files differed.
 async fn roll_back_service(
     context: &ProjectContext<'_>,
     state: &RecordedState,
@@ -220,9 +220,8 @@ async fn roll_back_service(
     };
     let revision = record
         .version_of(service, running)
-        .into_iter()
-        .chain(record.good())
-        .find(has_hash);
+        .filter(|revision| previous_hash.is_none() || has_hash(revision))
+        .or_else(|| record.good().find(has_hash));
     let revision = replay::with_started(revision.ok_or_else(no_revision)?.clone(), service);
     let up = Up {
         services: vec![service.to_owned()],
