@@ -272,6 +272,7 @@ transcripts! {
     files: host, cluster;
     images: host, cluster;
     remote_files: cluster;
+    sent_directories: cluster;
     rebuild: host;
     old_code: host, cluster;
     watch_edits: host, cluster;

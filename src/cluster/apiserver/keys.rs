@@ -75,7 +75,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
          orc.dev/ends orc.dev/forced orc.dev/idle-replicas orc.dev/idle-timeout orc.dev/image-checks orc.dev/iteration
          orc.dev/keeps-layers orc.dev/kept-layers orc.dev/layers-node
          orc.dev/last-schedule-time orc.dev/moved-from orc.dev/relocating orc.dev/runtime-handler orc.dev/schedule
-         orc.dev/path-nodes orc.dev/shared-paths orc.dev/stopped-replicas orc.dev/update",
+         orc.dev/one-writer orc.dev/path-nodes orc.dev/shared-paths orc.dev/stopped-replicas orc.dev/update",
     ),
     // Services, routes and policies. A virtual IP is allocated like a cluster IP, and the ingress controller
     // decides which namespace owns a host name.
@@ -94,7 +94,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
         Impact::Namespace,
         "com.docker.compose.network com.docker.compose.network.* com.docker.compose.volume
          com.docker.network.driver.mtu com.docker.volume.anonymous orc.dev/anonymous orc.dev/compose-history.v1
-         orc.dev/labels orc.dev/per-node orc.dev/seed orc.dev/slot-mount orc.dev/templating",
+         orc.dev/labels orc.dev/per-node orc.dev/seed orc.dev/sent-version orc.dev/slot-mount orc.dev/templating",
     ),
     // Containers. Compose's labels are meaningful only within their project.
     (
@@ -152,7 +152,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
         "com.docker.compose.bridge com.docker.compose.envfile com.docker.compose.extends com.docker.compose.file
          com.docker.network.bridge.* com.docker.network.enable_ipv6 com.docker.network.endpoint.ifname
          com.docker.network.endpoint.sysctls orc.dev/image-view orc.dev/project-directory orc.dev/project-file
-         orc.dev/rebound",
+         orc.dev/rebound orc.dev/sent",
     ),
 ];
 

@@ -200,13 +200,9 @@ async fn query(context: &ProjectContext<'_>, query: Query) -> Result<Reply> {
             };
         }
         Query::SentFiles(options) => {
-            return Ok(Reply::SentFiles(
-                files::preview(context, &options)
-                    .await?
-                    .images
-                    .into_values()
-                    .collect(),
-            ));
+            let transfer = files::preview(context, &options).await?;
+            let trees = transfer.images.into_values().chain(transfer.directories);
+            return Ok(Reply::SentFiles(trees.collect()));
         }
         Query::Platforms => {
             return platforms::for_nodes(context, &context.observe().await?)

@@ -155,7 +155,7 @@ impl ProjectFiles for Disk {
         Ok(all)
     }
 
-    async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()> {
+    async fn seed_volume(&self, name: &str, _: &str, tar: Stream<Bytes>) -> Result<()> {
         self.host.create_volume(&volume(name)).await?;
         unpack(&self.directory(&Source::volume(name)).await?, tar).await
     }
@@ -212,7 +212,7 @@ partly! { VolumeData for Disk, unused {
     }
 
     async fn import_volume(&self, name: &str, tar: Stream<Bytes>, _: bool) -> Result<()> {
-        self.seed_volume(name, tar).await
+        self.seed_volume(name, "", tar).await
     }
 
     async fn create_replica(&self) -> Result<Stream<String>> {

@@ -39,6 +39,9 @@ pub enum Need {
         volume: String,
         node: String,
         tree: Tree,
+        /// The fingerprint of a directory that later versions may replace.
+        #[serde(default)]
+        version: String,
     },
     Consent(Consent),
     /// A cluster of one node.

@@ -24,6 +24,12 @@ pub struct Stat {
     pub owner: (u32, u32),
     /// It is a file, or a directory with more than files such as `.gitkeep`.
     pub has_visible_files: bool,
+    /// It is a writable directory whose changes may replace a copy that nothing has written to. Set only if it is sent.
+    #[serde(default)]
+    pub is_replaceable: bool,
+    /// It is a Windows path, which only a daemon in WSL on the same machine has.
+    #[serde(default)]
+    pub is_on_windows: bool,
     /// The device and inode, unless the client is remote.
     pub id: Option<(u64, u64)>,
     /// Of the content of a small writable directory on a remote client.
@@ -39,6 +45,8 @@ impl Default for Stat {
             mode: 0,
             owner: (0, 0),
             has_visible_files: false,
+            is_replaceable: false,
+            is_on_windows: false,
             id: None,
             digest: None,
         }

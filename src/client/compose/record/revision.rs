@@ -169,6 +169,10 @@ pub enum SentFile {
         version: String,
         /// The image from which each node fills its own volume.
         seed: Option<String>,
+        /// It is a version of a writable directory, which services mount from another volume. It exists only once that has
+        /// been updated.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_directory: bool,
     },
     /// A small config.
     Config {

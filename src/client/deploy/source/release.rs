@@ -276,10 +276,10 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
                 "would start without the data that Docker has ({found}): run `orc up --from-docker` first, or `orc source sync {name} --allow-empty-volumes --commit {commit:.12}`"
             ));
         }
-        let unsent = self.unsent_changes(&context, commit).await?;
+        let unsent = self.unsent_changes(&context, &options, commit).await?;
         if let Some(path) = unsent.first().filter(|_| !allow_empty_volumes) {
             return blocked(format!(
-                "changes {path}, which is data because services can write to it, so the change would not arrive: if they only read it, add `:ro`; then confirm with `orc source sync {name} --allow-empty-volumes --commit {commit:.12}`"
+                "changes {path}, which is data on the server, so the change would not arrive: if services only read it, add `:ro`; then confirm with `orc source sync {name} --allow-empty-volumes --commit {commit:.12}`"
             ));
         }
         *phase = Phase::Build;
@@ -322,10 +322,11 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         ))
     }
 
-    /// The directories of `commit` that differ from those of the deployed one, although the services keep theirs.
+    /// The directories of `commit` that differ from those of the deployed one, although they are data.
     async fn unsent_changes(
         &self,
         context: &ProjectContext<'_>,
+        options: &Up,
         commit: &str,
     ) -> Result<Vec<String>> {
         let Some(deployed) = self
@@ -380,9 +381,16 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             .zip(new)
             .enumerate()
             .filter(|(index, (_, new))| old.get(*index) != Some(new));
-        Ok(changed
-            .map(|(_, (path, _))| files::relative(&project.working_dir, path))
-            .collect())
+        let mut changed = Vec::from_iter(changed.map(|(_, (path, _))| path));
+        if !changed.is_empty() {
+            let query = Change::Query(Query::SentFiles(options.clone()));
+            let Reply::SentFiles(sent) = context.submit(query).await? else {
+                return Err(unexpected_reply());
+            };
+            changed.retain(|path| sent.iter().all(|tree| tree.is_layer || tree.path != **path));
+        }
+        let relative = |path: &PathBuf| files::relative(&project.working_dir, path);
+        Ok(changed.into_iter().map(relative).collect())
     }
 
     /// Whether these inputs already run. Without its cache, a build would give another image.

@@ -9,11 +9,16 @@ use orc_compose::job::request::{Change, Query, RestoreStep};
 use orc_compose::load::seccomp;
 use orc_compose::model::Project;
 use orc_compose::model::paths::{Answers, Encoded, Paths, Question, Stat, Tree};
-use orc_compose::record::paths::{is_database, writable_roots};
+use orc_compose::record::paths::{is_database, is_in_checkout, writable_roots};
 use orc_compose::record::{FileRevision, backup, secrets};
 use orc_host::container::MAX_GIVEN_FILE;
+use orc_host::volume::project_files::PathKind;
 
 use crate::submit::digests;
+
+/// Every `up` reads a writable directory that is not data yet. A Git source has the same limits.
+const MAX_REPLACEABLE_ENTRIES: usize = 100_000;
+const MAX_REPLACEABLE_BYTES: u64 = 1 << 30;
 
 /// How much a change needs from the start. A job can always ask for more about paths.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
@@ -63,7 +68,7 @@ pub(super) struct Checkout {
     pub(super) is_remote: bool,
     directories: BTreeSet<PathBuf>,
     own: BTreeSet<PathBuf>,
-    /// Those that services write to.
+    /// Those that services write to, if the daemon gets copies of them.
     data: BTreeSet<PathBuf>,
 }
 
@@ -119,7 +124,8 @@ impl Checkout {
             .collect();
         self.directories.insert(directory.clone());
         self.own.append(&mut paths);
-        if self.is_remote && depth >= Depth::Files {
+        let is_sent = self.is_remote || project.remote.is_cached || is_in_checkout(directory);
+        if is_sent && depth >= Depth::Files {
             self.data.append(&mut writable_roots(project, [].into()));
         }
         questions
@@ -199,6 +205,7 @@ impl Checkout {
     fn stat(&self, path: &Path) -> Stat {
         let mut stat = Stat {
             kind: kind(path),
+            is_on_windows: cfg!(windows),
             ..Stat::default()
         };
         if let Ok(metadata) = path.metadata() {
@@ -218,9 +225,33 @@ impl Checkout {
                     .flatten()
                     .any(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
             });
+            stat.is_replaceable = self.data.contains(path)
+                && stat.has_visible_files
+                && matches!(stat.kind, Ok(PathKind::Directory))
+                && may_be_code(path).unwrap_or(false);
         }
         stat
     }
+}
+
+/// A directory is data if it is very large or has a database file.
+fn may_be_code(directory: &Path) -> std::io::Result<bool> {
+    let (mut pending, mut entries, mut bytes) = (vec![directory.to_owned()], 0, 0);
+    while let Some(directory) = pending.pop() {
+        for entry in directory.read_dir()? {
+            let entry = entry?;
+            let (path, metadata) = (entry.path(), entry.metadata()?);
+            (entries, bytes) = (entries + 1, bytes + metadata.len());
+            if entries > MAX_REPLACEABLE_ENTRIES
+                || bytes > MAX_REPLACEABLE_BYTES
+                || metadata.is_file() && is_database(&path)
+            {
+                return Ok(false);
+            }
+            pending.extend(metadata.is_dir().then_some(path));
+        }
+    }
+    Ok(true)
 }
 
 pub(super) fn fingerprint(source: &Source) -> Result<String> {

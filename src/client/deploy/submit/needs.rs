@@ -171,7 +171,12 @@ impl<'a> Supplier<'a> {
                     .await
                     .context(|| format!("send {}", source.path.display()))?;
             }
-            Need::Seed { volume, node, tree } => self.seed(&volume, &node, &tree).await?,
+            Need::Seed {
+                volume,
+                node,
+                tree,
+                version,
+            } => self.seed(&volume, &node, &tree, &version).await?,
             Need::Consent(consent) => {
                 if !ask(&consent).await? {
                     inputs.declined.push(consent);
@@ -244,7 +249,7 @@ impl<'a> Supplier<'a> {
         Ok(outputs)
     }
 
-    async fn seed(&self, volume: &str, node: &str, tree: &Tree) -> Result<()> {
+    async fn seed(&self, volume: &str, node: &str, tree: &Tree, version: &str) -> Result<()> {
         let files = self
             .context
             .connection
@@ -253,7 +258,7 @@ impl<'a> Supplier<'a> {
             .project_files(node)
             .await?;
         files
-            .seed_volume(volume, archive(&self.checkout.source(tree)?, "."))
+            .seed_volume(volume, version, archive(&self.checkout.source(tree)?, "."))
             .await
     }
 }

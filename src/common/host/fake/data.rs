@@ -71,7 +71,7 @@ forward! { Snapshots:
 forward! { ProjectFiles:
     inspect_path(path: PathBuf, fingerprint: bool) -> PathState;
     find_writers(query: &WriterQuery) -> Vec<PlaceUse>;
-    seed_volume(name: &str, tar: Stream<Bytes>) -> ();
+    seed_volume(name: &str, version: &str, tar: Stream<Bytes>) -> ();
     attach_volume(name: &str, request: &AttachRequest) -> ();
     release_volume(name: &str) -> Option<PathBuf>;
 }

@@ -17,8 +17,8 @@ pub const FILES_IMAGE: &str = "orc.local/files/";
 pub const CONTENT_DIR: &str = "content";
 /// Follows the project name in the name of a volume that backs a writable bind path.
 pub const BIND_VOLUME: &str = "_.bind.";
-/// Follows the project name in the name of a volume that holds one version of a file. The name ends with the
-/// file's fingerprint.
+/// Follows the project name in the name of a volume that holds one version of a file or directory. The name ends with
+/// its fingerprint.
 pub const FILE_VOLUME: &str = "_.file.";
 /// Volume mount label: the image from which each node populates the volume.
 pub const SEED_LABEL: &str = "orc.dev/seed";
@@ -29,6 +29,10 @@ pub const DIRECTORY_LABEL: &str = "orc.dev/project-directory";
 pub const FILE_LABEL: &str = "orc.dev/project-file";
 /// Volume label: the bind was pointed at another checkout, so its path is a part of its services' version.
 pub const REBOUND_LABEL: &str = "orc.dev/rebound";
+/// Volume label: what a client has sent into the volume, as JSON. See [`SentDirectory`].
+pub const SENT_LABEL: &str = "orc.dev/sent";
+/// Volume mount label: the [`SentDirectory::version`] that a cluster's service was deployed with.
+pub const SENT_VERSION_LABEL: &str = "orc.dev/sent-version";
 
 /// The fingerprint and the path in a volume's [`FILE_LABEL`].
 pub fn replaced_file(labels: &BTreeMap<String, String>) -> Option<(&str, &str)> {
@@ -100,6 +104,26 @@ pub struct PathState {
     pub fingerprint: Option<String>,
 }
 
+/// The result of [`ProjectFiles::sent_directory`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SentDirectory {
+    /// The fingerprint of the version that the volume was created with.
+    pub first: String,
+    /// That of the version that it got last. Empty after an interrupted update.
+    pub version: String,
+    /// Something has written to it, or has one of its files open for writing.
+    pub is_data: bool,
+}
+
+/// Gives a volume another version of its directory. Fails if it [is data](SentDirectory::is_data).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryUpdate {
+    /// The volume that has that version.
+    pub from: String,
+    /// The volume that gets a copy of the current one, unless it exists.
+    pub keep_as: String,
+}
+
 /// The request of [`ProjectFiles::attach_volume`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -114,6 +138,8 @@ pub struct AttachRequest {
     /// services wrote, and the volume is removed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub copy_back: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub update: Option<DirectoryUpdate>,
     /// Directories to create in the volume.
     pub directories: Vec<String>,
 }
@@ -128,7 +154,15 @@ pub trait ProjectFiles: Send + Sync {
     async fn find_writers(&self, query: &WriterQuery) -> Result<Vec<PlaceUse>>;
 
     /// Atomically creates a volume from a tar archive. Fails with `Conflict` if the volume already has data.
-    async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()>;
+    /// With the fingerprint of a directory as its `version`, the volume becomes a [`SentDirectory`].
+    async fn seed_volume(&self, name: &str, version: &str, tar: Stream<Bytes>) -> Result<()>;
+
+    /// `None` unless the volume was seeded with a version. Without `compare`, it reads no file, and notices only the writes
+    /// that change their number or total size. It never reads more than was sent.
+    async fn sent_directory(&self, name: &str, compare: bool) -> Result<Option<SentDirectory>> {
+        let _ = (name, compare);
+        Ok(None)
+    }
 
     /// Prepares a volume for mounting.
     async fn attach_volume(&self, name: &str, request: &AttachRequest) -> Result<()>;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use async_trait::async_trait;
 use orc_base::Result;
 use orc_host::stream::{Bytes, Stream};
-use orc_host::volume::project_files::{AttachRequest, PathState, ProjectFiles};
+use orc_host::volume::project_files::{AttachRequest, PathState, ProjectFiles, SentDirectory};
 use orc_host::volume::writers::{PlaceUse, WriterQuery};
 
 use crate::client::Client;
@@ -43,8 +43,12 @@ impl ProjectFiles for Client {
         NodeFiles::local(self).find_writers(query).await
     }
 
-    async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()> {
-        NodeFiles::local(self).seed_volume(name, tar).await
+    async fn seed_volume(&self, name: &str, version: &str, tar: Stream<Bytes>) -> Result<()> {
+        NodeFiles::local(self).seed_volume(name, version, tar).await
+    }
+
+    async fn sent_directory(&self, name: &str, compare: bool) -> Result<Option<SentDirectory>> {
+        NodeFiles::local(self).sent_directory(name, compare).await
     }
 
     async fn attach_volume(&self, name: &str, request: &AttachRequest) -> Result<()> {

@@ -11,7 +11,7 @@ use orc_host::ingress::{
     SyncReply, SyncRequest,
 };
 use orc_host::stream::{Bytes, Stream};
-use orc_host::volume::project_files::{AttachRequest, PathState, ProjectFiles};
+use orc_host::volume::project_files::{AttachRequest, PathState, ProjectFiles, SentDirectory};
 use orc_host::volume::writers::{PlaceUse, WriterQuery};
 
 use crate::client::Client;
@@ -94,7 +94,10 @@ endpoints! {
     fn find_writers([&json] query: &WriterQuery) -> Vec<PlaceUse> as json;
 
     PUT "/orc/v1/project-files/volumes/{}" (Admin, Stream)
-    fn seed_volume([name] name: &str, [stream] tar: Stream<Bytes>) -> () as empty;
+    fn seed_volume([name] name: &str, [text "version"] version: &str, [stream] tar: Stream<Bytes>) -> () as empty;
+
+    GET "/orc/v1/project-files/volumes/{}" (Admin, Empty)
+    fn sent_directory([name] name: &str, [flag "compare"] compare: bool) -> Option<SentDirectory> as json;
 
     POST "/orc/v1/project-files/volumes/{}" (Admin, Json)
     fn attach_volume([name] name: &str, [&json with_daemon_path] request: &AttachRequest) -> () as empty;

@@ -91,6 +91,7 @@ pub(crate) async fn create(
         Some(&image),
     )?);
     links::check_exist(core, &record)?;
+    crate::volume::sent::follow_task(core, &record.spec).await;
     if let Err(error) = create_on_disk(core, &record, &image, &files).await {
         roll_back(core, &record).await;
         return Err(error.within(format!("create container {}", record.name)));

@@ -114,6 +114,15 @@ impl LocalVolumes {
         Ok(record.volume)
     }
 
+    pub(super) fn add_labels(&self, name: &str, labels: BTreeMap<String, String>) -> Result<()> {
+        let mut records = self.records.lock();
+        let mut record = records.get(name).ok_or_else(|| not_found(name))?.clone();
+        record.volume.labels.extend(labels);
+        self.store.save_volume(&record)?;
+        records.insert(name.to_owned(), record);
+        Ok(())
+    }
+
     /// Atomically and durably makes `staged/_data` the data of the volume `spec`. `replace` decides whether
     /// an existing volume's data may be replaced; the old data ends up in `staged`. Returns whether the
     /// volume is new.

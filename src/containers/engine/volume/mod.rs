@@ -21,6 +21,7 @@ pub(crate) mod projection;
 mod replaced;
 pub(crate) mod replica;
 mod rpc;
+pub(crate) mod sent;
 mod snapshot;
 mod snapshot_api;
 pub(crate) mod standby;

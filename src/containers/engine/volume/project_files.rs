@@ -13,16 +13,16 @@ use orc_host::container::{ContainerFilter, Mount};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::{
     AttachRequest, DIRECTORY_LABEL, FILE_VOLUME, PathKind, PathState, ProjectFiles, REBOUND_LABEL,
-    replaced_file,
+    SentDirectory, replaced_file,
 };
 use orc_host::volume::writers::{PlaceUse, WriterQuery};
-use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeData, VolumeSpec};
+use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeSpec};
 use orc_host::{Containers as _, Volumes as _};
 use rustix::fs::{CWD, RenameFlags};
 
 use crate::core::{Core, blocking};
 use crate::engine::Engine;
-use crate::volume::{copy, writers};
+use crate::volume::{copy, sent, writers};
 
 #[async_trait]
 impl ProjectFiles for Engine {
@@ -56,8 +56,13 @@ impl ProjectFiles for Engine {
         blocking(move || Ok(writers::find(&core, &active, &query))).await
     }
 
-    async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()> {
-        self.import_volume(name, tar, false).await
+    async fn seed_volume(&self, name: &str, version: &str, tar: Stream<Bytes>) -> Result<()> {
+        self.import(name, version, tar, false).await
+    }
+
+    async fn sent_directory(&self, name: &str, compare: bool) -> Result<Option<SentDirectory>> {
+        let (core, volume) = (self.core.clone(), self.core.volumes.get(name)?);
+        blocking(move || Ok(sent::inspect(&core, &volume, compare))).await
     }
 
     async fn attach_volume(&self, name: &str, request: &AttachRequest) -> Result<()> {
@@ -80,6 +85,10 @@ impl ProjectFiles for Engine {
             }
             (volume, _) => volume?,
         };
+        if let Some(update) = request.update.clone() {
+            let (core, name) = (self.core.clone(), name.to_owned());
+            blocking(move || sent::update(&core, &name, &update)).await?;
+        }
         // Create a missing directory, as for a bind mount's source.
         fs::create_dir_all(Path::new(&volume.mountpoint), 0o755)?;
         let mut directories = request.directories.clone();
@@ -206,7 +215,9 @@ fn is_original(volume: &Volume, path: &Path) -> bool {
 /// Writes a moved file back to its path, unless that was edited. Returns whether the volume is now redundant.
 fn release_file(core: &Core, volume: &Volume) -> Result<bool> {
     let Some((_, path)) = replaced_file(&volume.labels) else {
-        return is_disposable(volume);
+        let version = Some(volume).filter(|volume| volume.name.contains(FILE_VOLUME));
+        let directory = version.and_then(|volume| sent::inspect(core, volume, true));
+        return directory.map_or_else(|| is_disposable(volume), |sent| Ok(!sent.is_data));
     };
     let path = Path::new(path);
     let is_free = path.is_file() && find_writer(core, path).is_none();

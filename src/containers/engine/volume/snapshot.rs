@@ -117,6 +117,23 @@ fn replaced_directories(core: &Core, paths: &[PathBuf]) -> Vec<String> {
     missing
 }
 
+/// Keeps the containers from starting or stopping. Blocks.
+pub(super) fn lock_all(containers: &[Arc<ContainerHandle>]) -> Result<Vec<impl Sized + '_>> {
+    tokio::runtime::Handle::current().block_on(async {
+        let mut guards = Vec::new();
+        for container in containers {
+            let guard = tokio::time::timeout(LOCK_TIMEOUT, container.op_lock.lock()).await;
+            guards.push(guard.map_err(|_| {
+                Error::timeout(format!(
+                    "container {} is still starting or stopping",
+                    container.record().name
+                ))
+            })?);
+        }
+        Ok(guards)
+    })
+}
+
 /// Returns how long containers were frozen.
 fn scan_frozen(
     core: &Core,
@@ -126,19 +143,7 @@ fn scan_frozen(
 ) -> Result<Duration> {
     for _ in 0..MAX_FREEZES {
         let writers = users(core, paths, true);
-        let _guards = tokio::runtime::Handle::current().block_on(async {
-            let mut guards = Vec::new();
-            for container in &writers {
-                let guard = tokio::time::timeout(LOCK_TIMEOUT, container.op_lock.lock()).await;
-                guards.push(guard.map_err(|_| {
-                    Error::timeout(format!(
-                        "container {} is still starting or stopping",
-                        container.record().name
-                    ))
-                })?);
-            }
-            Ok::<_, Error>(guards)
-        })?;
+        let _guards = lock_all(&writers)?;
         let started = Instant::now();
         let scanned = Freeze::begin(core, &writers, started + timeout).and_then(|freeze| {
             failpoint("snapshot", "frozen");

@@ -25,6 +25,7 @@ use crate::core::{Core, blocking};
 use crate::engine::Engine;
 use crate::volume::lease::MountLease;
 use crate::volume::replica::Replica;
+use crate::volume::sent;
 use orc_archive::pipe::tar_stream;
 
 impl Engine {
@@ -33,6 +34,37 @@ impl Engine {
         let replicas = replicas;
         let found = replicas.get(id).and_then(Weak::upgrade);
         found.ok_or_else(|| Error::not_found("the partial copy no longer exists"))
+    }
+
+    /// See [`orc_host::volume::project_files::ProjectFiles::seed_volume`] for `version`.
+    pub(super) async fn import(
+        &self,
+        name: &str,
+        version: &str,
+        tar: Stream<Bytes>,
+        replace: bool,
+    ) -> Result<()> {
+        let mut spec = VolumeSpec {
+            name: name.parse::<Name>()?.to_string(),
+            ..VolumeSpec::default()
+        };
+        if let Ok(volume) = self.core.volumes.get(name) {
+            check_import(&self.core, &volume, replace)?;
+        }
+        let replica = Replica::create(&self.core.store.dirs().volumes())?;
+        volume::import(
+            replica.data(),
+            self.core.images.unpack_limits(),
+            reader(tar),
+        )
+        .await?;
+        if !version.is_empty() {
+            let (directory, version) = (replica.data(), version.to_owned());
+            spec.labels = blocking(move || sent::labels(&directory, &version)).await?;
+        }
+        failpoint("import", "unpacked");
+        let check = move |core: &Core, volume: &Volume| check_import(core, volume, replace);
+        self.install(replica, spec, check).await
     }
 
     pub(super) async fn install(
@@ -75,23 +107,7 @@ impl VolumeData for Engine {
     }
 
     async fn import_volume(&self, name: &str, tar: Stream<Bytes>, replace: bool) -> Result<()> {
-        let spec = VolumeSpec {
-            name: name.parse::<Name>()?.to_string(),
-            ..VolumeSpec::default()
-        };
-        if let Ok(volume) = self.core.volumes.get(name) {
-            check_import(&self.core, &volume, replace)?;
-        }
-        let replica = Replica::create(&self.core.store.dirs().volumes())?;
-        volume::import(
-            replica.data(),
-            self.core.images.unpack_limits(),
-            reader(tar),
-        )
-        .await?;
-        failpoint("import", "unpacked");
-        let check = move |core: &Core, volume: &Volume| check_import(core, volume, replace);
-        self.install(replica, spec, check).await
+        self.import(name, "", tar, replace).await
     }
 
     async fn retain_volume(&self, name: &str, labels: &BTreeMap<String, String>) -> Result<()> {

@@ -33,6 +33,8 @@ pub(super) struct Replacement {
     pub(super) file: PathBuf,
     /// Changes when the services must be recreated although `backing` is unchanged.
     pub(super) version: String,
+    /// For a writable directory, the volume and the fingerprint of the version that was last sent.
+    pub(super) copy: Option<(String, String)>,
 }
 
 /// Replacements by path.

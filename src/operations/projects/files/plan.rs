@@ -1,5 +1,6 @@
 //! Decides which image or volume replaces each project file. Changes nothing on the server.
 
+mod directory;
 mod writable;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +49,7 @@ pub(crate) async fn prepare(
             crate::stack::platforms::project_platforms(world, project, &server.services).await?;
     }
     let volumes = server.volume_names();
+    let directories = recorded::take_directories(project);
     recorded::forget_missing(&*world.host, &server, project).await?;
     let is_in_place = server.is_local
         && !options.cluster
@@ -109,6 +111,7 @@ pub(crate) async fn prepare(
         as_root: info.security.iter().any(|name| name == "rootless"),
         roots,
         secret_roots,
+        recorded: directories,
         chosen: BTreeMap::new(),
         transfer: Transfer {
             cluster: options.cluster,
@@ -155,6 +158,17 @@ fn is_recorded(project: &Project, path: &Path) -> bool {
     mounts.reduce(|all, one| all && one) == Some(true)
 }
 
+/// What the server has at the path of a read-only source, if that is not the client's directory.
+#[derive(PartialEq)]
+enum OwnCopy {
+    None,
+    Same,
+    /// It differs, and services get the client's.
+    Outdated,
+    /// It may differ, and services get it. With the reason, if the user would not expect that.
+    Used(Option<String>),
+}
+
 struct Planner<'a> {
     world: &'a World,
     project: &'a Project,
@@ -168,6 +182,8 @@ struct Planner<'a> {
     roots: BTreeSet<PathBuf>,
     /// The roots that are secrets.
     secret_roots: BTreeSet<PathBuf>,
+    /// The versions of writable directories that a revision returns to.
+    recorded: BTreeMap<PathBuf, String>,
     /// The node chosen for each root so far, keyed by [`names::volume`].
     chosen: BTreeMap<String, String>,
     transfer: Transfer,
@@ -226,6 +242,7 @@ impl Planner<'_> {
                 .unwrap_or_default()
                 .into(),
             version: String::new(),
+            copy: None,
         }
     }
 
@@ -263,6 +280,43 @@ impl Planner<'_> {
             })
     }
 
+    /// What a service only reads is what the client has, unless the server is where it comes from.
+    async fn compare_with_server(&self, path: &Path, remote: &PathState) -> Result<OwnCopy> {
+        let (server, paths) = (self.server, &self.project.paths);
+        if server.is_local || !remote.kind.has_content() {
+            return Ok(OwnCopy::None);
+        }
+        let stat = paths.stat(path);
+        let is_servers = !paths.kind(path)?.has_content()
+            || stat.is_on_windows
+            || self.up.rollback
+            || self.up.is_restore;
+        if is_servers && !server.options.cluster {
+            return Ok(OwnCopy::Used(None));
+        }
+        let local = paths.fingerprint(&Tree {
+            hidden: BTreeSet::new(),
+            ..self.source(path)
+        });
+        let mut own = remote.fingerprint.clone();
+        if !server.options.cluster && local.is_ok() && paths.missing().is_empty() {
+            own = server.inspect("", path, true).await?.fingerprint;
+        }
+        Ok(match local {
+            Ok(local) if own.as_ref() == Some(&local) => OwnCopy::Same,
+            _ if is_servers => OwnCopy::Used(None),
+            Err(error) => OwnCopy::Used(Some(error.to_string())),
+            Ok(_) if self.has_other_writer(path, remote) => {
+                OwnCopy::Used(Some("something on the server writes to it".into()))
+            }
+            // Such as `.gitkeep`, in place of certificates that only the server has.
+            Ok(_) if !stat.has_visible_files => {
+                OwnCopy::Used(Some("it has only hidden files here".into()))
+            }
+            Ok(_) => OwnCopy::Outdated,
+        })
+    }
+
     async fn plan_read_only(&mut self, path: &Path) -> Result<Option<Replacement>> {
         let (server, client_kind) = (self.server, self.project.paths.kind(path)?);
         let cluster = server.options.cluster;
@@ -273,23 +327,33 @@ impl Planner<'_> {
         let is_empty = !client_kind.has_content()
             && self.source(path).hidden.is_empty()
             && !remote.kind.has_content();
+        let is_on_host = !cluster && !self.project.remote.is_cached;
+        let in_place = self.replacement(path, MountSource::Path, false);
         if [client_kind, remote.kind].contains(&PathKind::Special)
-            || !cluster
-                && !self.project.remote.is_cached
-                && (server.is_local || remote.kind.has_content())
+            || is_on_host && server.is_local
             || is_empty && client_kind == PathKind::Missing
         {
-            return Ok(Some(self.replacement(path, MountSource::Path, false)));
+            return Ok(Some(in_place));
         }
-        let whole = Tree {
-            hidden: BTreeSet::new(),
-            ..self.source(path)
-        };
-        let differs = !server.is_local
-            && remote.kind.has_content()
-            && self.project.paths.fingerprint(&whole).ok() != remote.fingerprint;
-        let reason = if differs {
-            "the server has its own, which differs".to_owned()
+        let own_copy = self.compare_with_server(path, &remote).await?;
+        if is_on_host && matches!(own_copy, OwnCopy::Same | OwnCopy::Used(_)) {
+            if let OwnCopy::Used(Some(reason)) = own_copy {
+                self.world.warn_once(format!(
+                    "{} is not sent, so its services read the server's own: {reason}",
+                    with_location(self.project, path)
+                ));
+            }
+            return Ok(Some(in_place));
+        }
+        if own_copy == OwnCopy::Outdated {
+            self.world.warn_once(format!(
+                "{} differs from the server's {}, which is not used: to mount that one, write its absolute path",
+                with_location(self.project, path),
+                path.display()
+            ));
+        }
+        let reason = if let OwnCopy::Used(reason) = own_copy {
+            reason.unwrap_or("the server has its own, which differs".into())
         } else {
             match self.image(path) {
                 Ok(image) => {

@@ -1,7 +1,7 @@
 //! Converts between the replacements of project files and what a revision records about them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use orc_base::{Kind, Result};
 use orc_compose::model::Project;
@@ -30,8 +30,16 @@ pub(super) fn capture(
             backing,
             file,
             version,
+            copy,
         } = replacements.find(path)?.0.clone();
         let sent = match backing {
+            _ if let Some((name, version)) = copy => SentFile::Volume {
+                name,
+                file,
+                version,
+                seed: None,
+                is_directory: true,
+            },
             MountSource::Image(name) => SentFile::Image {
                 name,
                 file,
@@ -43,6 +51,7 @@ pub(super) fn capture(
                     file,
                     version,
                     seed: labels.remove(SEED_LABEL),
+                    is_directory: false,
                 }
             }
             _ => return None,
@@ -50,6 +59,30 @@ pub(super) fn capture(
         Some((mount.target.clone(), sent))
     });
     sent.collect()
+}
+
+/// Removes the versions of writable directories from a revision's project, and returns them by the path that is mounted.
+pub(super) fn take_directories(project: &mut Project) -> BTreeMap<PathBuf, String> {
+    let mut versions = BTreeMap::new();
+    for service in project.services.values_mut() {
+        for mount in &service.volumes {
+            if let Some(SentFile::Volume {
+                version,
+                is_directory: true,
+                ..
+            }) = service.sent.get(&mount.target)
+            {
+                versions.extend(
+                    mount
+                        .source
+                        .as_ref()
+                        .map(|path| (path.into(), version.clone())),
+                );
+                service.sent.remove(&mount.target);
+            }
+        }
+    }
+    versions
 }
 
 /// `replacements` with the copies that the service's revision ran.
@@ -68,6 +101,7 @@ pub(super) fn restore(
                 file,
                 version,
                 seed,
+                is_directory: _,
             }) => {
                 let labels = seed
                     .into_iter()
@@ -89,6 +123,7 @@ pub(super) fn restore(
                 backing,
                 file,
                 version,
+                copy: None,
             },
         );
     }

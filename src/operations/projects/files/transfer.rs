@@ -34,6 +34,8 @@ pub(crate) struct Transfer {
     pub(crate) stale_mounts: std::collections::BTreeSet<String>,
     pub(super) cluster: bool,
     pub(crate) images: BTreeMap<String, Tree>,
+    /// The writable directories that are not data, so that their volumes get local changes.
+    pub(crate) directories: Vec<Tree>,
     /// The images of directories that running containers may be writing to.
     pub(super) seeds: BTreeSet<String>,
     pub(super) volumes: Vec<Placement>,
@@ -44,8 +46,10 @@ pub(crate) struct Transfer {
 pub(super) struct Placement {
     pub(super) name: String,
     pub(super) node: String,
-    /// The initial content.
+    /// The initial content, or that of the volume that `attach` updates it from.
     pub(super) seed: Option<Tree>,
+    /// The fingerprint of `seed`, if later versions may replace it.
+    pub(super) version: String,
     pub(super) attach: AttachRequest,
     /// The node to move the volume to, because its services cannot run on `node`.
     pub(super) move_to: Option<String>,
@@ -112,8 +116,10 @@ impl Placement {
     pub(super) async fn create(&self, world: &World, cluster: bool) -> Result<()> {
         let membership = &*world.membership;
         let files = membership.project_files(&self.node).await?;
+        let update = self.attach.update.as_ref();
         let seed = self.seed.clone().map(|tree| Need::Seed {
-            volume: self.name.clone(),
+            volume: update.map_or(&self.name, |update| &update.from).clone(),
+            version: self.version.clone(),
             node: self.node.clone(),
             tree,
         });

@@ -1,5 +1,6 @@
 //! Chooses the path or volume of each writable project path, and its node.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Kind, Result, os};
@@ -14,7 +15,7 @@ use orc_host::volume::project_files::{
 
 use crate::files::mounts::{self, MountSource, Replacement};
 use crate::files::names::with_location;
-use crate::files::plan::{Planner, volume};
+use crate::files::plan::Planner;
 use crate::files::transfer::Placement;
 use crate::files::{checkouts, names, placement};
 
@@ -90,6 +91,7 @@ impl Planner<'_> {
             && is_on_server
             && (is_bind || server.volume_node(&name).is_none())
         {
+            self.warn_about_own_copy(root, &path, remote);
             return Ok(Some(in_place));
         }
         let mut planned = self
@@ -115,14 +117,33 @@ impl Planner<'_> {
                 version += &path.to_string_lossy();
             }
         }
-        let store = volume(planned.name.clone());
         let node = planned
             .move_to
             .as_deref()
             .map_or(planned.node.clone(), |node| server.node_key(node));
         let is_shared = server.is_local && node.is_empty() && self.is_bound(&planned, root);
+        let is_down = !planned.node.is_empty()
+            && server.nodes.iter().all(|candidate| {
+                candidate.name != planned.node || candidate.state != NodeState::Ready
+            });
+        let (mut sent, mut labels) = (None, BTreeMap::new());
+        if !is_config && !is_file && !is_bind && planned.attach.path.is_none() {
+            if !is_down {
+                sent = self.plan_directory(root, &mut planned).await?;
+            }
+            if server.options.cluster {
+                labels = self.mount_labels(&planned.name, sent.as_ref());
+            } else if let Some(sent) = sent.as_ref().filter(|sent| sent.version != sent.first) {
+                version += &sent.version;
+            }
+        }
+        let store = MountSource::Volume {
+            name: planned.name.clone(),
+            labels,
+        };
         let stat = project.paths.stat(root);
         if !is_config
+            && sent.as_ref().is_none_or(|sent| sent.is_data)
             && client_kind.has_content()
             && stat.has_visible_files
             && !is_shared
@@ -139,18 +160,41 @@ impl Planner<'_> {
                 server.node_name(&node)
             ));
         }
-        let is_down = server
-            .nodes
-            .iter()
-            .all(|candidate| candidate.name != planned.node || candidate.state != NodeState::Ready);
-        if planned.node.is_empty() || !is_down || server.volume_node(&planned.name).is_none() {
+        if !is_down || server.volume_node(&planned.name).is_none() {
             self.transfer.volumes.push(planned);
         }
         self.chosen.insert(names::volume(project, root), node);
         Ok(Some(Replacement {
             version,
+            copy: sent.map(|sent| {
+                (
+                    names::versioned_volume(project, root, &sent.version),
+                    sent.version,
+                )
+            }),
             ..self.replacement(root, store, is_file)
         }))
+    }
+
+    /// For a host that already has `root`. Nothing tells whether a service has written what is there.
+    fn warn_about_own_copy(&self, root: &Path, path: &Path, remote: PathKind) {
+        let stat = self.project.paths.stat(root);
+        if !self.server.is_local
+            && path == root
+            && remote.has_content()
+            && stat.kind.is_ok_and(PathKind::has_content)
+            && stat.has_visible_files
+            && !stat.is_on_windows
+            && !self.up.is_restore
+        {
+            let text = format!(
+                "{} is writable and exists on the server, so services use the server's and local changes are not sent: if they only read it, add `:ro` and deploy once with `--allow-empty-volumes`",
+                with_location(self.project, root)
+            );
+            self.world
+                .job
+                .warn_once(text, &stat.digest.unwrap_or_default());
+        }
     }
 
     /// Whether `volume` is a copy that `volume move` made of another version of the file.

@@ -1,0 +1,226 @@
+//! Keeps the volume of a writable project directory at the version that a client sent, until something writes to it.
+//!
+//! An update replaces the files that differ, in place, so the volume keeps its backups and standby copies. It loses no
+//! write: the containers that can write are frozen from the last comparison to the last rename. The volume's label first
+//! names complete copies of both versions, by which the next update tells the state after a crash from a write.
+
+mod listing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use orc_base::failpoint::failpoint;
+use orc_base::{Context, Error, Result};
+use orc_host::container::{ContainerSpec, Mount};
+use orc_host::volume::project_files::{
+    BIND_VOLUME, DirectoryUpdate, FILE_VOLUME, SENT_LABEL, SENT_VERSION_LABEL, SentDirectory,
+};
+use orc_host::volume::{Volume, VolumeSpec};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use self::listing::{Listing, Size};
+use crate::core::{Core, blocking};
+use crate::volume::freeze::Freeze;
+use crate::volume::replica::Replica;
+use crate::volume::{copy, snapshot};
+
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(60);
+const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
+
+/// Held during an update.
+static UPDATING: Mutex<()> = Mutex::new(());
+
+/// The value of [`SENT_LABEL`].
+#[derive(Clone, Serialize, Deserialize)]
+struct Sent {
+    first: String,
+    version: String,
+    /// Of the [`Listing`].
+    digest: String,
+    size: Size,
+    /// During an update, the volumes that have the versions which the files come from.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    mix_of: BTreeSet<String>,
+}
+
+impl Sent {
+    /// `None` for any other volume, which counts as data.
+    fn of(volume: &Volume) -> Option<Self> {
+        let label = volume.labels.get(SENT_LABEL).filter(|_| volume.owns_data());
+        serde_json::from_str(label?).ok()
+    }
+
+    fn labels(&self) -> Result<BTreeMap<String, String>> {
+        Ok([(SENT_LABEL.into(), serde_json::to_string(self)?)].into())
+    }
+
+    /// Fails if something has written to the directory.
+    fn compare(&self, core: &Core, directory: &Path) -> Result<Listing> {
+        let (mut versions, mut limit) = (Vec::new(), self.size);
+        for name in &self.mix_of {
+            let version = read(core.volumes.get(name)?.mountpoint.as_ref(), Size::MAX)?;
+            limit.files += version.size.files;
+            limit.bytes += version.size.bytes;
+            versions.push(version);
+        }
+        let listing = read(directory, limit)?;
+        if listing.digest() != self.digest && !listing.is_mix_of(&versions) {
+            return Err(Error::conflict("its files have changed"));
+        }
+        Ok(listing)
+    }
+}
+
+fn read(directory: &Path, limit: Size) -> Result<Listing> {
+    Listing::new(directory, limit)?.read(directory)
+}
+
+/// The labels for a new volume, whose data is in `directory`.
+pub(super) fn labels(directory: &Path, version: &str) -> Result<BTreeMap<String, String>> {
+    let listing = read(directory, Size::MAX)?;
+    let sent = Sent {
+        first: version.into(),
+        version: version.into(),
+        digest: listing.digest(),
+        size: listing.size,
+        mix_of: BTreeSet::new(),
+    };
+    sent.labels()
+}
+
+/// See [`orc_host::volume::project_files::ProjectFiles::sent_directory`]. In case of doubt, it is data.
+pub(super) fn inspect(core: &Core, volume: &Volume, compare: bool) -> Option<SentDirectory> {
+    let (sent, directory) = (Sent::of(volume)?, Path::new(&volume.mountpoint));
+    let is_whole = sent.mix_of.is_empty();
+    let is_unwritten = if compare || !is_whole {
+        sent.compare(core, directory)
+            .and_then(|listing| listing.check_closed(directory, &Listing::default()))
+            .is_ok()
+    } else {
+        Listing::new(directory, sent.size).is_ok_and(|listing| listing.size == sent.size)
+    };
+    Some(SentDirectory {
+        first: sent.first,
+        version: if is_whole {
+            sent.version
+        } else {
+            String::new()
+        },
+        is_data: !is_unwritten,
+    })
+}
+
+/// A copy of a volume, and its listing. Fails unless it is the version that `sent` describes.
+fn stage(core: &Core, volume: &Volume, sent: &Sent) -> Result<(Arc<Replica>, Listing)> {
+    let replica = Replica::create(&core.store.dirs().volumes())?;
+    let (from, to) = (File::open(&volume.mountpoint)?, File::open(replica.data())?);
+    copy::copy_contents(from.as_fd(), to.as_fd())?;
+    let listing = sent.compare(core, &replica.data());
+    Ok((
+        replica,
+        listing.context(|| format!("volume {}", volume.name))?,
+    ))
+}
+
+/// Gives a new task the versions that its spec names, because a cluster rolls a service back by itself. While another
+/// service runs on a directory, that stays as it is.
+pub(crate) async fn follow_task(core: &Arc<Core>, spec: &ContainerSpec) {
+    for mount in &spec.mounts {
+        if let Mount::Volume { name, labels, .. } = mount
+            && let Some(version) = labels.get(SENT_VERSION_LABEL)
+            && let Ok(volume) = core.volumes.get(name)
+            && let Some(sent) = Sent::of(&volume)
+            && (sent.version != *version || !sent.mix_of.is_empty())
+        {
+            let prefix = name.replacen(BIND_VOLUME, FILE_VOLUME, 1);
+            let request = DirectoryUpdate {
+                from: format!("{prefix}.{version}"),
+                keep_as: format!("{prefix}.{}", sent.version),
+            };
+            let (core, service) = (core.clone(), spec.labels.get(SERVICE_LABEL).cloned());
+            let updated = blocking(move || {
+                let directory = Path::new(&volume.mountpoint).canonicalize()?;
+                let is_shared = snapshot::users(&core, &[directory], false)
+                    .iter()
+                    .any(|user| {
+                        !user.phase().is_stopped()
+                            && user.record().spec.labels.get(SERVICE_LABEL) != service.as_ref()
+                    });
+                if is_shared {
+                    return Err(Error::conflict("another service runs on it"));
+                }
+                update(&core, &volume.name, &request)
+            });
+            if let Err(error) = updated.await {
+                tracing::warn!(%error, "volume {name} keeps another version than its task was deployed with");
+            }
+        }
+    }
+}
+
+/// Blocks.
+pub(super) fn update(core: &Core, name: &str, request: &DirectoryUpdate) -> Result<()> {
+    let _updating = UPDATING.lock();
+    let open = |name: &str| {
+        let volume = core.volumes.get(name)?;
+        let missing = || Error::conflict(format!("volume {name} was not sent by `orc up`"));
+        Ok::<_, Error>((Sent::of(&volume).ok_or_else(missing)?, volume))
+    };
+    let ((old, volume), (new, source)) = (open(name)?, open(&request.from)?);
+    if old.version == new.version && old.mix_of.is_empty() {
+        return Ok(());
+    }
+    let directory = Path::new(&volume.mountpoint).canonicalize()?;
+    let written = || "it has become data during the deployment, so run the command again";
+    let current = old.compare(core, &directory).context(written)?;
+    let mut pending = old.clone();
+    if old.mix_of.is_empty() {
+        keep(core, &volume, &old, &request.keep_as)?;
+        pending.mix_of.insert(request.keep_as.clone());
+    }
+    pending.mix_of.insert(request.from.clone());
+    let (staged, wanted) = stage(core, &source, &new)?;
+    let disk = File::open(&directory)?;
+    rustix::fs::syncfs(&disk)?;
+    let save = |sent: &Sent| core.volumes.local.add_labels(name, sent.labels()?);
+    save(&pending)?;
+    failpoint("sent", "compared");
+    {
+        let writers = snapshot::users(core, std::slice::from_ref(&directory), true);
+        let _guards = snapshot::lock_all(&writers)?;
+        let _freeze = Freeze::begin(core, &writers, Instant::now() + FREEZE_TIMEOUT)?;
+        if let Err(error) = current.check_unchanged(&directory, &wanted) {
+            save(&old)?;
+            return Err(error).context(written);
+        }
+        current.apply(&directory, &wanted, &staged.data())?;
+    }
+    rustix::fs::syncfs(&disk)?;
+    save(&Sent {
+        first: old.first,
+        ..new
+    })
+}
+
+/// Copies the volume to `name`, unless that exists.
+fn keep(core: &Core, volume: &Volume, sent: &Sent, name: &str) -> Result<()> {
+    if core.volumes.get(name).is_ok() {
+        return Ok(());
+    }
+    let spec = VolumeSpec {
+        name: name.into(),
+        labels: sent.labels()?,
+        ..VolumeSpec::default()
+    };
+    let (replica, _) = stage(core, volume, sent)?;
+    let exists = |_: &Volume| Err(Error::conflict(format!("volume {name} already exists")));
+    let local = &core.volumes.local;
+    local.install(&replica.directory, &spec, core.now(), exists)?;
+    core.emit_volume("create", name, orc_host::volume::LOCAL);
+    Ok(())
+}
