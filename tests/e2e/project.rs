@@ -273,6 +273,7 @@ transcripts! {
     images: host, cluster;
     remote_files: cluster;
     sent_directories: cluster;
+    partitioned_writer: cluster;
     rebuild: host;
     old_code: host, cluster;
     watch_edits: host, cluster;

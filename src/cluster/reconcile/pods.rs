@@ -2,9 +2,11 @@
 
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use orc_base::Time;
+use orc_host::swarm::ONE_WRITER;
 use serde_json::{Value, json};
 use std::time::Duration;
 
+use crate::cache::Cache;
 use crate::object::{ResourceExt, from_kube};
 use crate::reference::Ref;
 use orc_swarm::keys::{MAY_EXIT, RELOCATING};
@@ -192,10 +194,19 @@ pub fn target_node(pod: &Pod) -> Option<&str> {
 }
 
 /// Whether its replacement must wait until it is known to have stopped.
-pub fn is_at_most_one(pod: &Pod) -> bool {
+pub fn is_at_most_one(cache: &Cache, pod: &Pod) -> bool {
     // In doubt, no second pod starts.
     !matches!(
         orc_swarm::keys::AT_MOST_ONE.get(pod),
         Ok(None | Some(false))
-    )
+    ) || is_only_writer(cache, pod)
+}
+
+/// Whether its service has the label [`ONE_WRITER`].
+pub fn is_only_writer(cache: &Cache, pod: &Pod) -> bool {
+    let namespace = pod.namespace();
+    pod.controller()
+        .and_then(|owner| cache.replica_sets.get(namespace, &owner.name))
+        .and_then(|set| cache.deployments.get(namespace, &set.controller()?.name))
+        .is_some_and(|deployment| deployment.labels().contains_key(ONE_WRITER))
 }

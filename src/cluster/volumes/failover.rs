@@ -54,7 +54,7 @@ pub(super) fn plan(
     // Unlike `users`, this includes the pods that have been told to stop.
     let at_most_one = cache.pods_on(from).find(|pod| {
         is_unreachable
-            && pods::is_at_most_one(pod)
+            && pods::is_at_most_one(cache, pod)
             && record
                 .group
                 .iter()
@@ -124,7 +124,7 @@ pub(super) fn check_automatic(records: &StandbyRecords, plan: &Failover, lost: T
     let Failover { from, to, .. } = plan;
     if let Some(service) = &plan.at_most_one {
         return Err(Error::conflict(format!(
-            "service {service} has orc.dev/at-most-one, and may still be running on node {from}"
+            "service {service} must not run twice, and may still be running on node {from}"
         )));
     }
     let group = || plan.volumes.iter().filter_map(|name| records.get(name));

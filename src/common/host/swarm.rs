@@ -52,6 +52,9 @@ pub const STACK_IMAGE: &str = "com.docker.stack.image";
 pub const COMPOSE: &str = "orc.dev/compose";
 /// The label of a stopped service whose next tasks get the writable layers of the last ones.
 pub const KEEPS_LAYERS: &str = "orc.dev/keeps-layers";
+/// The label of a service that is the only writer of data which other nodes can reach. Its tasks count as
+/// `orc.dev/at-most-one`, but this label is not in the pod template, so changing it replaces no task.
+pub const ONE_WRITER: &str = "orc.dev/one-writer";
 /// The only template driver of secrets and configs.
 pub const TEMPLATE_DRIVER: &str = "golang";
 

@@ -42,6 +42,7 @@ pub(super) fn observe<'a>(
         }
         if !writes.exclusive.is_empty() {
             writers::stop_first(&mut spec);
+            writers::forbid_failover(project, &writes, &mut spec);
         }
         if let Some(existing) = deployed
             .workloads()

@@ -4,8 +4,8 @@
 
 use orc_host::container::Mount;
 use orc_host::ingress::settings::ROUTE;
-use orc_host::swarm::volumes::local_volume;
-use orc_host::swarm::{STACK_IMAGE, ServiceMode, ServiceSpec};
+use orc_host::swarm::volumes::{is_local, local_volume};
+use orc_host::swarm::{ONE_WRITER, STACK_IMAGE, ServiceMode, ServiceSpec};
 use serde_json::Value;
 
 use crate::model::Project;
@@ -42,9 +42,7 @@ pub(super) fn writes(project: &Project, found: &[Usage], spec: &ServiceSpec) -> 
         let is_global = spec.mode == ServiceMode::Global;
         let is_one_per_node = is_global || spec.task.max_per_node == 1;
         let is_local = match &usage.mount {
-            Mount::Bind { source, .. } => !project
-                .service(&usage.service)
-                .is_some_and(|service| crate::record::data::is_shared(service, source)),
+            Mount::Bind { .. } => !is_on_network(project, &usage),
             mount => local_volume(mount).is_some(),
         };
         let is_per_task = matches!(&usage.mount, Mount::Volume { name, .. } if name.contains(".Task.") || name.contains(".Node.") && is_one_per_node);
@@ -53,6 +51,30 @@ pub(super) fn writes(project: &Project, found: &[Usage], spec: &ServiceSpec) -> 
         writes.add(project, found, &usage.service, &usage.mount, is_shared);
     }
     writes
+}
+
+/// Whether every node can write to the data, and nothing keeps two from doing so at once. A volume's driver does that itself.
+fn is_on_network(project: &Project, usage: &Usage) -> bool {
+    match &usage.mount {
+        Mount::Bind { source, .. } => project
+            .service(&usage.service)
+            .is_some_and(|service| crate::record::data::is_shared(service, source)),
+        Mount::Volume {
+            driver, options, ..
+        } => driver.is_empty() && !is_local(options),
+        Mount::Image { .. } | Mount::Tmpfs { .. } => false,
+    }
+}
+
+/// Keeps the cluster from replacing a task that an unreachable node may still run, if both would write to the same data.
+pub(super) fn forbid_failover(project: &Project, writes: &Writes, spec: &mut ServiceSpec) {
+    let is_at_risk = usages(&project.name, spec).iter().any(|usage| {
+        let mut exclusive = writes.exclusive.iter();
+        exclusive.any(|(target, _)| target == usage.mount.target()) && is_on_network(project, usage)
+    });
+    if is_at_risk && spec.is_compose() {
+        spec.labels.insert(ONE_WRITER.into(), "true".into());
+    }
 }
 
 /// Removes from a spec all that starts a task before the one that it replaces has stopped.

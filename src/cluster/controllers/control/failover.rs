@@ -22,7 +22,7 @@ pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 pub(super) fn movable_pods(cache: &Cache, candidates: &[&Pod]) -> BTreeSet<String> {
     let candidates = candidates
         .iter()
-        .filter(|pod| !is_at_most_one(pod) && !has_fixed_node(cache, pod));
+        .filter(|pod| !is_at_most_one(cache, pod) && !has_fixed_node(cache, pod));
     let pod_infos: Vec<PodInfo> = candidates
         .filter_map(|pod| pod_info_with_volumes(cache, pod).ok())
         .collect();
@@ -95,7 +95,7 @@ fn workload_uid<'w>(cache: &'w Cache, pod: &'w Pod) -> Option<&'w str> {
 
 /// Why an at-most-one pod cannot be scheduled yet: an earlier copy may still be running.
 pub(crate) fn running_predecessor(cache: &Cache, pod: &Pod) -> Option<String> {
-    let owner_uid = workload_uid(cache, pod).filter(|_| is_at_most_one(pod))?;
+    let owner_uid = workload_uid(cache, pod).filter(|_| is_at_most_one(cache, pod))?;
     let node = cache
         .pods
         .in_namespace(pod.namespace())

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Event, Pod};
 use orc_base::Time;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::pods::{is_ready, is_terminated, node, phase};
+use orc_reconcile::pods::{is_at_most_one, is_only_writer, is_ready, is_terminated, node, phase};
 use orc_reconcile::reference::Ref;
 
 use crate::SCHEDULER_NAME;
@@ -102,12 +102,39 @@ fn explain(
         ),
         Some(node) => explain_scheduled(cache, assignments, pod, node, &events, now),
     };
+    let details = details + &why_not_replaced(cache, pod).unwrap_or_default();
     PodExplanation {
         pod: format!("{}/{}", pod.namespace(), pod.name()),
         summary,
         details,
         is_healthy,
     }
+}
+
+/// The way out for a pod that must not run twice, and whose node does not respond.
+fn why_not_replaced(cache: &Cache, pod: &Pod) -> Option<String> {
+    let name = node(pod).filter(|_| is_at_most_one(cache, pod) && !is_terminated(pod))?;
+    let conditions = cache
+        .nodes
+        .get("", name)?
+        .status
+        .as_ref()?
+        .conditions
+        .as_ref()?;
+    conditions
+        .iter()
+        .find(|it| it.type_ == "Ready" && it.status != "True")?;
+    let (reason, other_way) = if is_only_writer(cache, pod) {
+        (
+            "a second copy would write to the same shared data",
+            "\nif two copies may write to it at once, list its mount in `x-orc-concurrent` and run `orc up`",
+        )
+    } else {
+        ("it has orc.dev/at-most-one", "")
+    };
+    Some(format!(
+        "\nit is not replaced while it may still run on {name}, because {reason}\nif {name} is really off, run `orc node rm --force {name}`{other_way}"
+    ))
 }
 
 /// Explains a workload that has no pods.
