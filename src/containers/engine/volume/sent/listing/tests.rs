@@ -1,3 +1,5 @@
+//! What counts as a write to a sent directory, and updates between its versions.
+
 use std::process::Command;
 
 use tempfile::TempDir;
