@@ -240,6 +240,9 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
     if !reader.remote_sources.is_empty() {
         check_remote_paths(options, reader, &tree, &location.directory)?;
     }
+    if let Some(own) = &location.own_env_files {
+        environment::replace_file(&mut tree, &location.directory.join(".env"), own);
+    }
     let mut label_files = label_files(&tree);
     let mut findings = match options.no_env_resolution {
         true => Vec::new(),
@@ -478,8 +481,11 @@ pub fn outline(options: &LoadOptions) -> Result<(Project, bool)> {
         .insert(discover::DISABLE_ENV_FILE.into(), "true".into());
     let found = discover::find(&discovery_options(options), &mut reader);
     let has_variables = found.is_ok();
-    let location =
-        found.or_else(|_| discover::find(&discovery_options(&without_env_file), &mut reader))?;
+    let without_variables = DiscoveryOptions {
+        skips_own_env_files: true,
+        ..discovery_options(&without_env_file)
+    };
+    let location = found.or_else(|_| discover::find(&without_variables, &mut reader))?;
     let documents = parse_files(&mut reader, &location.files);
     let is_parsed = documents.is_ok();
     let documents = documents.unwrap_or_else(|_| {
@@ -540,6 +546,7 @@ fn discovery_options(options: &LoadOptions) -> DiscoveryOptions<'_> {
         member: options.member.as_deref(),
         project_directory: options.project_directory.as_deref(),
         env_files: &options.env_files,
+        skips_own_env_files: false,
         environment: &options.environment,
         working_dir: &options.working_dir,
     }

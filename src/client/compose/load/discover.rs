@@ -29,6 +29,8 @@ pub(crate) struct DiscoveryOptions<'a> {
     pub(crate) member: Option<&'a str>,
     pub(crate) project_directory: Option<&'a Path>,
     pub(crate) env_files: &'a [PathBuf],
+    /// The `env_files` of the environment are not read.
+    pub(crate) skips_own_env_files: bool,
     pub(crate) environment: &'a BTreeMap<String, String>,
     pub(crate) working_dir: &'a Path,
 }
@@ -48,6 +50,8 @@ pub(crate) struct ProjectLocation {
     /// The names of those that come from a remote source, and so expose nothing to it.
     pub(crate) remote_variables: Vec<String>,
     pub(crate) environment: Option<Environment>,
+    /// The environment's `env_files`, which take the place of `.env`.
+    pub(crate) own_env_files: Option<Vec<(PathBuf, Span)>>,
     /// No env file can change the project's name.
     has_fixed_name: bool,
 }
@@ -167,7 +171,9 @@ pub(crate) fn find_optional(
         .clone()
         .or_else(|| local_directory_of(&files, reader))
         .unwrap_or_else(|| options.working_dir.to_path_buf());
-    let env_files = match selected.as_ref().and_then(|own| own.env_files.clone()) {
+    let own_env_files = selected.as_ref().and_then(|own| own.env_files.clone());
+    let env_files = match own_env_files.clone() {
+        Some(_) if options.skips_own_env_files => Some(without_spans(options.env_files)),
         Some(own) => Some([own, without_spans(options.env_files)].concat()),
         None => env_files(options).as_deref().map(without_spans),
     };
@@ -213,6 +219,7 @@ pub(crate) fn find_optional(
         variables,
         has_fixed_name,
         remote_variables,
+        own_env_files,
         environment: selected.map(|selected| selected.environment),
     })
 }

@@ -1,14 +1,14 @@
 //! Merges `env_file` and `label_file` contents into `environment` and `labels`, at lower precedence.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use orc_base::Result;
 
 use crate::load::dotenv::Grammar;
 use crate::load::files::PathKind;
 use crate::load::reader::{Reader, not_found_as_invalid};
-use crate::yaml::node::{FieldPath, Map, Node, Value};
+use crate::yaml::node::{FieldPath, Map, Node, Span, Value};
 
 /// The name of a file type in error messages, and the hint shown if the file is missing.
 struct FileKind {
@@ -54,6 +54,35 @@ pub(crate) fn resolve(
         insert_defaults(map, "labels", found, &span);
     }
     Ok(())
+}
+
+/// Puts `replacements` in the place of `file` in the `env_file` of each service.
+pub(crate) fn replace_file(tree: &mut Node, file: &Path, replacements: &[(PathBuf, Span)]) {
+    let services = tree
+        .map_mut()
+        .and_then(|top| top.get_mut("services")?.map_mut());
+    for (_, service) in services.into_iter().flat_map(Map::iter_mut) {
+        let map = service.node.map_mut();
+        let Some(list) = map.and_then(|map| map.get_mut("env_file")) else {
+            continue;
+        };
+        let mut items = Vec::new();
+        for item in list.list().unwrap_or_default() {
+            if item.get("path").unwrap_or(item).text().map(Path::new) != Some(file) {
+                items.push(item.clone());
+                continue;
+            }
+            for (path, span) in replacements {
+                let (mut item, path) = (item.clone(), path.to_string_lossy());
+                match item.map_mut() {
+                    Some(map) => map.set("path", Node::new(&*path, span)),
+                    None => item = Node::new(&*path, span),
+                }
+                items.push(item);
+            }
+        }
+        list.value = items.into();
+    }
 }
 
 /// Reads the listed files. Later files override earlier ones.

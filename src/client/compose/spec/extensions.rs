@@ -77,7 +77,7 @@ pub(crate) const SCHEDULE: Kind = Either(&[Text, Object(&[
 #[rustfmt::skip]
 pub(crate) const ENVIRONMENT: Kind = Object(&[
     key("context", Text, "The daemon, like `--context`. The default is the current context."),
-    key("env_files", ONE_OR_MORE, "Like `--env-file`. The default is `.env`."),
+    key("env_files", ONE_OR_MORE, "They take the place of `.env`, also in a service's `env_file`."),
     key("files", ONE_OR_MORE, "Like `-f`, so list the base file too. The default is the files that are found without `--env-name`."),
     key("project_name", Text, "Like `-p`. The default is the project's usual name."),
     key("protected", Bool, "With `true`, commands that destroy its data ask first."),

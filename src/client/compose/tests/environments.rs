@@ -71,6 +71,44 @@ fn an_environment_selects_files_variables_and_name() {
 }
 
 #[test]
+fn its_env_files_replace_the_default_one_in_services() {
+    let others = [
+        (".env", "KEY=dev\nDEBUG=1"),
+        ("live.env", "KEY=live"),
+        ("extra.env", "KEY=extra\nMORE=1"),
+    ];
+    for (env_file, definition, expected) in [
+        (".env", "{env_files: live.env}", "KEY=live"),
+        ("[{path: ./.env}]", "{env_files: live.env}", "KEY=live"),
+        (
+            "[extra.env, .env]",
+            "{env_files: live.env}",
+            "KEY=live MORE=1",
+        ),
+        (
+            "[.env, extra.env]",
+            "{env_files: live.env}",
+            "KEY=extra MORE=1",
+        ),
+        (".env", "{env_files: [.env, live.env]}", "DEBUG=1 KEY=live"),
+        ("extra.env", "{env_files: live.env}", "KEY=extra MORE=1"),
+        (".env", "{}", "DEBUG=1 KEY=dev"),
+    ] {
+        let text = format!(
+            "services: {{web: {{image: web, env_file: {env_file}}}}}\nx-orc-environments: {{live: {definition}}}"
+        );
+        let project = load_with(&text, &others, &live()).unwrap().project;
+        let found = render::value(&project, &["services", "web", "environment"]);
+        let found = found.as_object().unwrap().iter();
+        let mut found = Vec::from_iter(
+            found.map(|(name, value)| format!("{name}={}", value.as_str().unwrap())),
+        );
+        found.sort();
+        assert_eq!(found.join(" "), expected, "{env_file} with {definition}");
+    }
+}
+
+#[test]
 fn mistakes_in_an_environment_are_errors() {
     let mut options = live();
     options
