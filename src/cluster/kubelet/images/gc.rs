@@ -136,7 +136,11 @@ async fn managed_images(shared: &Shared) -> Result<Vec<Candidate>> {
             !image.tags.is_empty() || projects.contains(&project_of_old_build(image))
         });
     }
-    found.extend(builds.into_iter().map(|image| (image, Entry::default())));
+    // Their age counts from now: a restore loads such an image before any service names it.
+    for image in builds {
+        shared.images.ledger.add(&image, false, shared.now());
+        found.extend(shared.images.ledger.get(&image).map(|entry| (image, entry)));
+    }
     Ok(found)
 }
 
