@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use orc_base::Result;
 use orc_base::duty::{Duty, supervise};
-use orc_host::backup::Backups as _;
+use orc_host::backup::{Backups as _, Policy};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::policies::Record;
@@ -80,14 +80,9 @@ impl Service {
     }
 
     async fn run_scheduled(self, record: Record) {
-        let (policy, subject) = (&record.policy, record.policy.scope.subject());
+        let policy = &record.policy;
         let is_first = !record.continues && record.attempted.or(record.succeeded).is_none();
-        if is_first
-            && self
-                .list(policy.repository.clone())
-                .await
-                .is_ok_and(|all| all.iter().any(|backup| backup.subject == subject))
-        {
+        if is_first && self.may_await_restore(policy).await.unwrap_or(false) {
             self.record(policy, &|record| record.continues = true).await;
         } else if let Err(error) = self
             .back_up(&record.policy, false, &Reporter::default())
@@ -103,6 +98,21 @@ impl Service {
         {
             tokio::time::sleep(UNRECORDED_DELAY).await;
         }
+    }
+
+    /// Whether the repository has backups of the subject, which this deployment has not just taken over.
+    async fn may_await_restore(&self, policy: &Policy) -> Result<bool> {
+        let subject = policy.scope.subject();
+        let mut all = self.list(policy.repository.clone()).await?;
+        all.retain(|backup| backup.subject == subject);
+        let own = self.deployments.read(&subject).await?.series;
+        let has_taken_over = own.is_some_and(|own| {
+            let series = all.iter().filter_map(|backup| backup.series.as_ref());
+            let same = series.filter(|series| series.id == own.id);
+            let newest = same.map(|series| series.generation).max();
+            newest.is_some_and(|newest| newest < own.generation)
+        });
+        Ok(!all.is_empty() && !has_taken_over)
     }
 
     async fn is_responsible(&self, record: &Record) -> Result<bool> {
