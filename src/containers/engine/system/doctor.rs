@@ -185,8 +185,8 @@ fn check_disk_space(data_root: &Path) -> Check {
     let stat = data_root
         .ancestors()
         .find_map(|path| rustix::fs::statvfs(path).ok());
-    // The daemon is root, and may use the reserved blocks.
-    let free = stat.map_or(0, |stat| stat.f_bfree.saturating_mul(stat.f_frsize));
+    // Without the reserved blocks, as for `df` and for containers that are not root.
+    let free = stat.map_or(0, |stat| stat.f_bavail.saturating_mul(stat.f_frsize));
     let detail = format!(
         "{} free in {}",
         units::format_bytes_binary(free),
