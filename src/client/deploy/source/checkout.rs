@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use orc_base::{Context, Error, Result, fs, os};
+use orc_base::{Context, Error, Kind, Result, fs, os};
 use orc_compose::grants::{self, Surroundings};
 use orc_compose::load::files::{self, Files, LocalFiles, PathKind};
 use orc_compose::load::{self, LoadOptions, Loaded};
@@ -190,7 +190,12 @@ impl<'a> Checkout<'a> {
             defer_checks: true,
             ..LoadOptions::default()
         };
-        let mut loaded = load::load_from(&options, self)?;
+        let mut loaded = load::load_from(&options, self).map_err(|error| match error.kind() {
+            Kind::NotFound => Error::not_found(format!(
+                "{error}: commit the file, or pass it to `orc source add` with `--with-file`"
+            )),
+            _ => error,
+        })?;
         let project = &mut loaded.project;
         // The search for a Compose file goes upwards, where another project may be.
         let is_above = project.working_dir != options.working_dir
