@@ -256,7 +256,7 @@ fn the_table_has_every_key_of_the_parsers() {
 fn the_example_and_the_readme_load_and_match_the_schema() {
     let validator = jsonschema::validator_for(&schema()).unwrap();
     let readme = include_str!("../../../../README.md")
-        .split("```yaml\n")
+        .split("```yaml compose.yaml\n")
         .nth(1);
     let example = include_str!("../../../../compose-examples/production/compose.yaml");
     let overrides = include_str!("../../../../compose-examples/production/compose.prod.yaml");
