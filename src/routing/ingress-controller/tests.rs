@@ -468,7 +468,9 @@ fn forward_auth_in_another_project_needs_its_consent() {
             .forward_auth
             .as_ref()
             .map(|auth| auth.upstream.as_str());
-        assert_eq!(upstream, is_shared.then_some("login.sso:80"), "{users}");
+        // A blocked route keeps the names of its headers, but has no service to ask.
+        let expected = if is_shared { "login.sso:80" } else { "" };
+        assert_eq!(upstream, Some(expected), "{users}");
         assert_eq!(access.blocked, !is_shared, "{users}");
     }
 }
