@@ -1,7 +1,7 @@
 //! Makes `up --wait` wait until the services on trial have started up, and fails it if they do not.
 //!
 //! The plan takes a container without a health check for ready as soon as it runs, but a broken version runs for a
-//! moment too. Waiting for the [verdict](super::verdict) would make every deployment take 5 seconds longer. So a replica
+//! moment too. Waiting for the [`verdict`] would make every deployment take 5 seconds longer. So a replica
 //! is watched only until it shows that it has started: it accepts connections, and has stopped computing. Listening
 //! alone proves little, because a pre-fork server such as Gunicorn listens before it loads the application.
 
