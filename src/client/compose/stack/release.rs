@@ -423,7 +423,8 @@ impl Release<'_> {
         if is_paused && is_unfinished && !self.options.swarm_semantics {
             return Some("the last update failed".into());
         }
-        if has_exited && !self.options.swarm_semantics {
+        // The tasks of a stopped service are listed until their nodes have removed them, and new ones take their files.
+        if has_exited && !is_stopped(existing) && !self.options.swarm_semantics {
             return Some("not running".into());
         }
         let trigger = self.decisions.restart_trigger(key, &self.replaced);

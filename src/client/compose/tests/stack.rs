@@ -12,7 +12,7 @@ use orc_base::clock::SystemClock;
 use orc_host::container::Content;
 use orc_host::fake::FakeHost;
 use orc_host::fake::cluster::FakeCluster;
-use orc_host::swarm::{InitSpec, Membership, ServiceMode, ServiceSpec, Services};
+use orc_host::swarm::{InitSpec, Membership, ServiceMode, ServiceSpec, Services, TaskState};
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
@@ -28,6 +28,7 @@ use crate::stack::lower::{LowerInputs, lower};
 use crate::stack::model::Stack;
 use crate::stack::objects::{plan_prune, plan_removal, resolve};
 use crate::stack::release;
+use crate::stack::steps::stopped_spec;
 use crate::state::deployed::Deployed;
 use crate::state::observe::Observed;
 
@@ -302,6 +303,27 @@ async fn only_changed_services_are_updated() {
     assert_eq!(
         deploy_events(&cluster, &other, &stack_deploy(false, true)).await[2..],
         ["Service demo_db Running", "Service demo_web Running"]
+    );
+}
+
+/// Their nodes keep the files of those tasks only for the same template.
+#[tokio::test]
+async fn up_starts_a_stopped_service_whose_killed_tasks_are_still_listed() {
+    let (text, cluster) = ("services: {web: {image: nginx}}", cluster().await);
+    deploy_events(&cluster, text, &Up::default()).await;
+    let mut deployed = Deployed::read(&cluster, "demo").await.unwrap();
+    deployed.services[0].spec = stopped_spec(&deployed.services[0].spec);
+    let task = &mut deployed.tasks[0];
+    (task.state, task.desired) = (TaskState::Failed, TaskState::Shutdown);
+    task.container = "killed".into();
+    let mut stack = stack(&format!("name: demo\n{text}")).unwrap();
+    resolve(&mut stack, &cluster, true).await.unwrap();
+    let plan = release::plan(&project(text), &stack, &deployed, &Up::default()).unwrap();
+    events(&cluster, &plan).await;
+    let spec = cluster.inspect_service("demo_web").await.unwrap().spec;
+    assert_eq!(
+        (spec.mode, spec.task.force_update),
+        (ServiceMode::Replicated(1), 0)
     );
 }
 
