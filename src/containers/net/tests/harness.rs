@@ -221,6 +221,8 @@ impl TestEnv {
         let address = address.into();
         let (tcp, udp) = in_namespace(ns_path, || {
             let tcp = std::net::TcpListener::bind((address, port))?;
+            // With the default backlog of 128, a burst of clients waits for retransmissions.
+            rustix::net::listen(&tcp, 4096)?;
             let udp = UdpSocket::bind((address, port))?;
             tcp.set_nonblocking(true)?;
             udp.set_nonblocking(true)?;
