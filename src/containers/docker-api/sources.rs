@@ -35,6 +35,9 @@ pub struct Settings {
     pub env_files: Vec<String>,
     pub env_name: Option<String>,
     pub profiles: Vec<String>,
+    /// The paths of [`Secrets::files`] that a user's checkout has too, and that `up` there updates.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub followed_files: BTreeSet<String>,
     /// A project that runs nowhere goes to the cluster.
     pub prefers_cluster: bool,
     /// The access to the host that commits may have.
@@ -312,6 +315,13 @@ pub trait Sources: Send + Sync {
 
     /// Stores a source, and returns the number of its first run.
     async fn add(&self, definition: Definition, replace: bool) -> Result<u64>;
+
+    /// Replaces some of the [`Settings::followed_files`], and returns those that differed. It starts no run.
+    async fn update_files(
+        &self,
+        project: &Name,
+        files: BTreeMap<String, String>,
+    ) -> Result<Vec<String>>;
 
     /// The project stays as it is.
     async fn remove(&self, project: &Name) -> Result<()>;

@@ -187,6 +187,31 @@ impl Sources for Service {
         number.into_inner()
     }
 
+    async fn update_files(
+        &self,
+        project: &Name,
+        files: BTreeMap<String, String>,
+    ) -> Result<Vec<String>> {
+        let update = |record: &mut Record| {
+            let (settings, mut secrets) = (record.source.settings.clone(), record.secrets.clone());
+            let mut changed = files.clone();
+            changed.retain(|path, content| {
+                settings.followed_files.contains(path) && secrets.files.get(path) != Some(content)
+            });
+            let paths = Vec::from_iter(changed.keys().cloned());
+            secrets.files.append(&mut changed);
+            let definition = Definition {
+                project: project.to_string(),
+                settings,
+                secrets,
+            };
+            validate(&definition)?;
+            record.secrets = definition.secrets;
+            Ok(paths)
+        };
+        self.store.change(project.as_str(), update).await
+    }
+
     async fn remove(&self, project: &Name) -> Result<()> {
         let source = match self.store.get(project.as_str()).await {
             Err(error) if error.kind() == Kind::Invalid => Source {

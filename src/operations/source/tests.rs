@@ -185,5 +185,8 @@ fn stored_records_are_written_back_unchanged() {
         assert_eq!(written, json.parse::<Value>().unwrap());
     }
     check::<Record>(include_str!("../../../tests/fixtures/source-1/source.json"));
+    check::<Record>(include_str!(
+        "../../../tests/fixtures/optional-members/source-files.json"
+    ));
     check::<RunLog>(include_str!("../../../tests/fixtures/source-1/log.json"));
 }

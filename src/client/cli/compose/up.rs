@@ -484,6 +484,9 @@ impl Up {
             .submit_interruptible(Change::Apply(request, Command::Up))
             .await
             .inspect_err(suggest_copy)?;
+        if !flags.dry_run && !flags.as_docker() {
+            crate::source::files::follow_checkout(session, &project).await;
+        }
         if ends_early {
             out::line(
                 "end of 'compose up' output, interactive run is not supported in dry-run mode",

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
 use orc_base::{Context, Error, Result, id, os, text};
 use orc_commands::input;
@@ -13,7 +12,7 @@ use orc_docker_api::sources::{Definition, Report, Secrets, Settings, Sources, WE
 use orc_host::ingress::settings::PositiveDuration;
 use orc_terminal::{escape, out, prompt, terminal};
 
-const MAX_FILE_BYTES: u64 = 256 << 10;
+use crate::source::files::{self, MAX_FILE_BYTES};
 
 /// Deploy a project from a Git repository, now and after every push
 #[derive(Debug, Args)]
@@ -37,7 +36,8 @@ pub(crate) struct Add {
     /// Set a variable for the Compose files
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
-    /// Add a local file that is not committed, such as .env, to each checkout at this relative path
+    /// Add a local file that is not committed, such as .env, to each checkout at this relative path;
+    /// unless it has another local name, each `orc up` updates it
     #[arg(long, value_name = "PATH[=LOCAL_FILE]")]
     with_file: Vec<String>,
     /// Private SSH key for the repository, without a passphrase [default: that of the daemon's user]
@@ -108,10 +108,7 @@ impl Add {
     fn secrets(&self) -> Result<Secrets> {
         let file = |text: &String| {
             let (path, local) = text.split_once('=').unwrap_or((text, text));
-            Ok((
-                os::to_slash(path),
-                BASE64_STANDARD.encode(input::read(local, MAX_FILE_BYTES)?),
-            ))
+            Ok((os::to_slash(path), files::read(local)?))
         };
         Ok(Secrets {
             variables: input::build_args(&self.env)?,
@@ -127,6 +124,7 @@ impl Add {
 
     pub(super) async fn run(self, sources: &dyn Sources, env_name: Option<String>) -> Result<()> {
         let seconds = |time: PositiveDuration| u32::try_from(time.0.as_secs()).unwrap_or(u32::MAX);
+        let unmapped = self.with_file.iter().filter(|text| !text.contains('='));
         let mut definition = Definition {
             secrets: self.secrets()?,
             project: self.project_name.unwrap_or_default(),
@@ -135,6 +133,7 @@ impl Add {
                 files: self.file,
                 env_files: self.env_file,
                 env_name,
+                followed_files: unmapped.map(os::to_slash).collect(),
                 profiles: self.profile,
                 prefers_cluster: self.cluster,
                 grants: self.allow.into_iter().collect(),

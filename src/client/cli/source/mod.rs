@@ -2,4 +2,5 @@
 
 mod add;
 pub(crate) mod command;
+pub(crate) mod files;
 mod job;

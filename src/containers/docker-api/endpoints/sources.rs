@@ -1,5 +1,6 @@
 //! The routes of Git sources.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orc_base::Name;
@@ -37,6 +38,9 @@ endpoints! {
 
     GET "/orc/v1/sources/{}" (Admin, Empty)
     fn inspect([checked_name] project: &Name) -> Source as json;
+
+    PUT "/orc/v1/sources/{}/files" (Admin, Json)
+    fn update_files([checked_name] project: &Name, [json] files: BTreeMap<String, String>) -> Vec<String> as json;
 
     DELETE "/orc/v1/sources/{}" (Admin, Empty)
     fn remove([checked_name] project: &Name) -> () as empty;
