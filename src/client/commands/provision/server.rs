@@ -25,14 +25,19 @@ pub async fn install(context: &str, endpoint: &Endpoint, binaries: &mut Binaries
         facts.require_linux()?;
         let name = facts.get("hostname");
         let binary = binaries.get(facts.architecture()).await?;
-        if facts.is_in_cluster() {
-            // Its nodes have to be upgraded together, and in an order that keeps the quorum.
-            if !facts.has_binary(&binary) {
-                return Err(Error::conflict(format!(
-                    "{name} is a node of a cluster: upgrade it with `orc --context {context} swarm upgrade`"
-                )));
-            }
-        } else {
+        // The nodes of a cluster have to be upgraded together, and in an order that keeps the quorum.
+        let refusal = match facts.get("state") {
+            _ if facts.has_binary(&binary) || facts.get("digest").is_empty() => None,
+            "inactive" => None,
+            "" => Some(format!(
+                "cannot tell whether {name} is a node of a cluster, because its daemon does not start: run `orc daemon run --validate` there"
+            )),
+            _ => Some(format!(
+                "{name} is a node of a cluster: upgrade it with `orc --context {context} swarm upgrade`"
+            )),
+        };
+        Error::all(refusal.map(Error::conflict))?;
+        if !facts.is_in_cluster() {
             host.set_up(name, &facts, &binary).await?;
         }
         host.admit_login().await?;
