@@ -105,6 +105,7 @@ pub(crate) async fn create(
     core.containers.insert(container.clone());
     drop(sandbox);
     reservation.commit();
+    crate::volume::sent::await_update(&container.record().spec).await?;
     core.emit(&container, "create", &[]);
     Ok(Created {
         id: id.to_string(),

@@ -163,6 +163,20 @@ pub(crate) async fn follow_task(core: &Arc<Core>, spec: &ContainerSpec) {
     }
 }
 
+/// Waits for an update that began before a new container existed, and so has not frozen it.
+pub(crate) async fn await_update(spec: &ContainerSpec) -> Result<()> {
+    let is_sent =
+        |mount: &Mount| matches!(mount, Mount::Volume { name, .. } if name.contains(BIND_VOLUME));
+    if spec.mounts.iter().any(is_sent) {
+        blocking(|| {
+            drop(UPDATING.lock());
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
 /// Blocks.
 pub(super) fn update(core: &Core, name: &str, request: &DirectoryUpdate) -> Result<()> {
     let _updating = UPDATING.lock();
@@ -223,4 +237,12 @@ fn keep(core: &Core, volume: &Volume, sent: &Sent, name: &str) -> Result<()> {
     local.install(&replica.directory, &spec, core.now(), exists)?;
     core.emit_volume("create", name, orc_host::volume::LOCAL);
     Ok(())
+}
+
+#[test]
+fn the_label_is_stored() {
+    let text = include_str!("../../../../tests/fixtures/optional-members/sent-directory.json");
+    let stored = &text.parse::<serde_json::Value>().unwrap()["label"];
+    let read: Sent = serde_json::from_value(stored.clone()).unwrap();
+    assert_eq!(serde_json::to_value(read).unwrap(), *stored);
 }
