@@ -73,6 +73,15 @@ mod tests {
     }
 
     #[test]
+    fn the_version_of_a_sent_directory_is_stored() {
+        let text = include_str!("../../../../tests/fixtures/optional-members/sent-directory.json");
+        let stored = &text.parse::<Value>().unwrap()["revision"];
+        let read: crate::record::revision::SentFile =
+            serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(serde_json::to_value(read).unwrap(), *stored);
+    }
+
+    #[test]
     fn the_protection_of_an_environment_is_stored() {
         let stored: Value =
             include_str!("../../../../tests/fixtures/optional-members/project-environment.json")

@@ -226,6 +226,18 @@ impl Keys {
 mod tests {
     use super::*;
 
+    #[test]
+    fn the_requester_is_stored() {
+        let text = include_str!("../../../../tests/fixtures/optional-members/token-requester.json");
+        let claims: Claims = serde_json::from_str(text).unwrap();
+        assert_eq!(
+            claims.requester.as_ref().unwrap().subject,
+            "ci#3f9c2a71b0de"
+        );
+        let stored: serde_json::Value = text.parse().unwrap();
+        assert_eq!(serde_json::to_value(claims).unwrap(), stored);
+    }
+
     fn noon() -> Time {
         "2026-11-21T12:00:00Z".parse().unwrap()
     }
