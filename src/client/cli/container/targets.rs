@@ -65,17 +65,22 @@ pub(super) async fn find_one(session: &Session, host: &dyn Host, name: &str) -> 
     Ok(find_first(session, host, name).await?.id()?.to_owned())
 }
 
-/// Finds the container that `name` means to a command that works on one: for a service, its first replica that
-/// runs, or else its first.
-pub(super) async fn find_first(session: &Session, host: &dyn Host, name: &str) -> Result<Found> {
-    let flags = ServiceFlags::default().into_project_flags(session);
+/// Loads the project when a name first needs it, and only once.
+fn loader(flags: &ProjectFlags, session: &Session) -> impl AsyncFn() -> Result<Project> {
     let project = OnceCell::new();
-    let load = async || {
+    async move || {
         project
             .get_or_init(|| flags.load_running(session))
             .await
             .clone()
-    };
+    }
+}
+
+/// Finds the container that `name` means to a command that works on one: for a service, its first replica that
+/// runs, or else its first.
+pub(super) async fn find_first(session: &Session, host: &dyn Host, name: &str) -> Result<Found> {
+    let flags = ServiceFlags::default().into_project_flags(session);
+    let load = loader(&flags, session);
     match find_all(session, host, name, &load).await {
         Ok(mut all) => {
             let running = all
@@ -232,13 +237,7 @@ impl Targets {
         let flags = self.project.into_project_flags(session);
         let mut found = Vec::new();
         {
-            let project = OnceCell::new();
-            let load = async || {
-                project
-                    .get_or_init(|| flags.load_running(session))
-                    .await
-                    .clone()
-            };
+            let load = loader(&flags, session);
             for name in &self.names {
                 match find_all(session, &*host, name, &load).await {
                     Ok(all) => found.extend(all.into_iter().map(Ok)),

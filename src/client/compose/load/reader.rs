@@ -168,10 +168,8 @@ impl<'a> Reader<'a> {
 
     /// Parses only the line with the top-level `name`, of a file that may have a syntax error elsewhere.
     pub(crate) fn parse_name_line(&mut self, path: &Path) -> Option<Vec<Node>> {
-        let content = self.files.read_regular(path)?;
-        let text = String::from_utf8_lossy(&content);
-        let mut lines = text.trim_start_matches('\u{feff}').lines();
-        let line = lines.rfind(|line| line.starts_with("name:"))?;
+        let text = orc_base::text::decode("", &self.files.read_regular(path)?).ok()?;
+        let line = text.lines().rfind(|line| line.starts_with("name:"))?;
         let source = Arc::new(Source::new(self.display(path), line.to_owned()));
         yaml::parse(&source, &mut self.context).ok()
     }
