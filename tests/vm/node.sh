@@ -5,7 +5,7 @@ echo '{}' >"$root/daemon.json"
 
 neighbour() {
     vm neighbour env "ORC_CONFIG_FILE=$root/daemon.json" "ORC_DATA_ROOT=$root/data" "ORC_RUN_ROOT=$root/run" \
-        "ORC_CGROUP_PARENT=/orc-vm-${root##*.}" "PATH=$root/bin:$PATH" "$(realpath "$ORC")" "$@"
+        "ORC_CGROUP_PARENT=/orc-vm-${root##*.}" "XDG_CONFIG_HOME=$root/config" "PATH=$root/bin:$PATH" "$(realpath "$ORC")" "$@"
 }
 get() { neighbour kube config >"$root/kubeconfig" && vm neighbour kubectl --kubeconfig "$root/kubeconfig" get "$@"; }
 # The guest's clock runs slower than this machine's.

@@ -33,3 +33,10 @@ vm root 'nft "add table ip block; add chain ip block input { type filter hook in
 eventually has_status OverlayUnreachable
 vm root 'nft delete table ip block'
 eventually has_status '^Ready Ready$'
+
+step "context install sets up a single server, which the user with sudo can then use"
+vm root 'orc swarm leave --force && orc system uninstall && rm /usr/local/bin/orc*' >/dev/null
+neighbour context create vm --docker host=ssh://user@10.77.0.1 >/dev/null
+neighbour context install vm
+expect enabled vm root 'systemctl is-enabled orc'
+expect vm neighbour --context vm info --format '{{.Name}}'
