@@ -43,10 +43,14 @@ pub(super) fn keep(core: &Core, kept: &str, fill: impl FnOnce(&Path) -> Result<(
 
 /// Moves the data of a plain volume to `kept` without copying it, and leaves it empty.
 pub(super) fn move_out(core: &Core, volume: &str, kept: &str) -> Result<()> {
-    if has_data(core, kept)? || !has_data(core, volume)? {
+    if has_data(core, kept)? {
         return Ok(());
     }
+    // An undo needs it even if it is empty.
     keep(core, kept, |_| Ok(()))?;
+    if !has_data(core, volume)? {
+        return Ok(());
+    }
     let directory = core.store.volume_dir(kept);
     core.volumes
         .local
