@@ -389,6 +389,7 @@ impl Mapping<'_> {
                     relative,
                     source,
                     is_file,
+                    sent: None,
                 }
             } else {
                 ItemKind::HostPath {

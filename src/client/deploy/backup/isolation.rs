@@ -86,6 +86,7 @@ pub(super) fn host_paths(definition: &mut ProjectDefinition, items: &mut [Item])
                 relative: private(&path),
                 source: Source::Path(path.clone()),
                 is_file,
+                sent: None,
             };
             copied.push(path);
         }

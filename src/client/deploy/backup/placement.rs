@@ -20,6 +20,7 @@ use orc_host::swarm::claims::{CLAIM_DRIVER, StorageRequest};
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::aside::Aside;
+use orc_host::volume::project_files::SENT_LABEL;
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_swarm::lower::placement::node_matches;
 
@@ -274,7 +275,7 @@ impl<'a> Planner<'a> {
 
     /// `None` for what the client restores.
     fn destination(&self, item: &Item) -> Option<Destination> {
-        let (relative, is_file) = match &item.kind {
+        let (relative, is_file, sent) = match &item.kind {
             ItemKind::Volume {
                 spec, anonymous, ..
             } => {
@@ -303,8 +304,11 @@ impl<'a> Planner<'a> {
                 });
             }
             ItemKind::ProjectPath {
-                relative, is_file, ..
-            } => (relative, *is_file),
+                relative,
+                is_file,
+                sent,
+                ..
+            } => (relative, *is_file, sent),
             ItemKind::Image { .. } | ItemKind::ClusterState { .. } => return None,
         };
         let path = self
@@ -339,12 +343,21 @@ impl<'a> Planner<'a> {
                         .into_owned(),
                 },
             };
+        // Without the backup's release, a cluster's tasks would return the directory to their own version.
+        let sent = sent
+            .iter()
+            .filter(|_| self.request.starts && self.request.only.is_empty());
         // A read-only parent directory is restored first, and may have filled it.
         Some(Destination {
             replace: self.request.force || source.volume_name().is_none(),
             source,
             is_file,
-            spec: VolumeSpec::default(),
+            spec: VolumeSpec {
+                labels: sent
+                    .map(|label| (SENT_LABEL.into(), label.clone()))
+                    .collect(),
+                ..VolumeSpec::default()
+            },
             anonymous: false,
             keep_as: None,
             preserved: Vec::new(),

@@ -154,6 +154,9 @@ pub enum ItemKind {
         relative: String,
         source: Source,
         is_file: bool,
+        /// The [`SENT_LABEL`](crate::volume::project_files::SENT_LABEL) of its volume.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        sent: Option<String>,
     },
     /// An absolute bind source.
     HostPath { path: PathBuf, is_file: bool },

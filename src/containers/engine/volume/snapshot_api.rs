@@ -12,6 +12,7 @@ use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Result, fs};
 use orc_host::progress::Silent;
 use orc_host::stream::{Bytes, Stream, lease};
+use orc_host::volume::project_files::SENT_LABEL;
 use orc_host::volume::snapshot::{
     Destination, Generations, SnapshotInfo, SnapshotRequest, Snapshots, Source, StandbyAction,
 };
@@ -196,11 +197,17 @@ impl Snapshots for Engine {
                 let name = name.to_owned();
                 blocking(move || replaced::move_out(&core, &name, &kept)).await?;
             }
-            return self
-                .install(replica, spec, move |core: &Core, volume: &Volume| {
-                    check_import(core, volume, replace)
-                })
-                .await;
+            // This label describes the data, so an existing volume gets it too.
+            let (name, sent) = (spec.name.clone(), spec.labels.get(SENT_LABEL).cloned());
+            self.install(replica, spec, move |core: &Core, volume: &Volume| {
+                check_import(core, volume, replace)
+            })
+            .await?;
+            let Some(sent) = sent else {
+                return Ok(());
+            };
+            let (core, labels) = (self.core.clone(), [(SENT_LABEL.into(), sent)].into());
+            return blocking(move || core.volumes.local.add_labels(&name, labels)).await;
         }
         blocking(move || in_place::install(&core, &replica.data(), &destination)).await
     }

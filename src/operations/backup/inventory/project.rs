@@ -19,7 +19,7 @@ use orc_host::swarm::NodeState;
 use orc_host::swarm::slot_volumes::{SlotVolumes, normalize};
 use orc_host::swarm::volumes::ClusterVolume;
 use orc_host::volume::Volume;
-use orc_host::volume::project_files::{PathKind, is_cluster_image, is_project_volume};
+use orc_host::volume::project_files::{PathKind, SENT_LABEL, is_cluster_image, is_project_volume};
 use orc_host::volume::snapshot::Source;
 use orc_records::Daemon;
 
@@ -173,7 +173,14 @@ impl<'a> ProjectState<'a> {
                 "it has no containers and no volumes here: run `orc up` first",
             ));
         }
-        manifest.items.extend(self.paths().await?);
+        for mut item in self.paths().await? {
+            if let ItemKind::ProjectPath { source, sent, .. } = &mut item.kind
+                && let Some(name) = source.volume_name()
+            {
+                *sent = self.sent_label(&item.node, name).await;
+            }
+            manifest.items.push(item);
+        }
         manifest.replicas = serde_json::to_value(&self.replicas)?;
         self.add_images(manifest, &record).await
     }
@@ -271,10 +278,24 @@ impl<'a> ProjectState<'a> {
                         relative: (*relative).clone(),
                         source: source.clone(),
                         is_file: false,
+                        sent: None,
                     },
                 }
             })
             .collect())
+    }
+
+    /// The label by which a restored directory goes on following the client's, if nothing had written to it.
+    async fn sent_label(&self, node: &str, name: &str) -> Option<String> {
+        let mut copies = self.cluster_volumes.iter();
+        let volume = if node.is_empty() {
+            self.host_volumes.get(name)?.clone()
+        } else {
+            copies.find(|copy| copy.name == name && copy.node == node && copy.is_available())?;
+            let daemon = self.daemon.membership.node_daemon(node).await.ok()?;
+            daemon.inspect_volume(name).await.ok()?
+        };
+        volume.labels.get(SENT_LABEL).cloned()
     }
 
     pub(super) async fn locate(&self, path: &ProjectPath) -> Result<Option<(String, Source)>> {

@@ -30,6 +30,7 @@ fn items(node: &str) -> Vec<Item> {
         relative: "./uploads".into(),
         source: Source::Path("/old/uploads".into()),
         is_file: false,
+        sent: None,
     };
     [volume("shop_data"), uploads, volume("shared")]
         .map(|kind| Item {
@@ -96,6 +97,7 @@ fn plan(facts: &BTreeSet<&str>) -> Result<Vec<String>> {
         relative: "./uploads".into(),
         source: Source::Path(uploads.path.clone()),
         is_file: false,
+        sent: None,
     };
     located.retain(|item| {
         is_deployed && !(has("data-unmounted") && item.title() == "volume shop_data")
