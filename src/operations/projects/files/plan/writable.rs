@@ -150,11 +150,14 @@ impl Planner<'_> {
             && path == root
             && !self.up.is_restore
         {
-            // A local database changes with every run, and nobody expects that to be deployed.
-            let edit = stat.digest.filter(|_| stat.is_replaceable);
+            let reason = if is_file || stat.is_replaceable || self.up.rollback {
+                ""
+            } else {
+                " and has a database file or is very large"
+            };
             self.world.job.warn_once(format!(
-                "{} is writable, so its data stays in volume {} and later local changes are not sent: if services only read it, add `:ro` and deploy once with `--allow-empty-volumes`",
-                with_location(project, root), planned.name), &edit.unwrap_or_default());
+                "{} is writable{reason}, so its data stays in volume {} and later local changes are not sent: if services only read it, add `:ro` and deploy once with `--allow-empty-volumes`",
+                with_location(project, root), planned.name), &stat.digest.unwrap_or_default());
         } else if server.nodes.len() > 1 && planned.attach.path.is_some() {
             self.world.warn_once(format!(
                 "{} is writable, so its services stay on node {}",
