@@ -44,6 +44,9 @@ pub(crate) struct Exec {
     /// Allocate a pseudo-TTY
     #[arg(short, long)]
     tty: bool,
+    /// Do not allocate a TTY, as in `orc compose exec`
+    #[arg(short = 'T', hide = true, conflicts_with = "tty")]
+    no_tty: bool,
     /// User to run as: NAME|UID[:GROUP|GID]
     #[arg(short, long)]
     user: Option<String>,
@@ -118,6 +121,7 @@ impl Exec {
             // The defaults of `orc compose exec`. A TTY would corrupt output that goes to a file or a pipe.
             spec.stdin = !self.detach;
             spec.tty = !self.detach
+                && !self.no_tty
                 && terminal::stdin_is_terminal()
                 && (self.tty || terminal::stdout_is_terminal());
         }
