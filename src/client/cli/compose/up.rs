@@ -485,7 +485,8 @@ impl Up {
             .await
             .inspect_err(suggest_copy)?;
         if !flags.dry_run && !flags.as_docker() {
-            crate::source::files::follow_checkout(session, &project).await;
+            crate::source::files::follow_checkout(session, &project, self.services.is_empty())
+                .await;
         }
         if ends_early {
             out::line(

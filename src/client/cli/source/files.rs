@@ -19,13 +19,14 @@ pub(super) fn read(path: &str) -> Result<String> {
 }
 
 /// Gives the project's Git source the uncommitted files that `up` has just deployed, so that the next commit does not
-/// undo them. A failure is only a warning, because the deployment has succeeded.
-pub(crate) async fn follow_checkout(session: &Session, project: &Project) {
+/// undo them. Only an `up` of all services has deployed them all. A failure is only a warning, because the deployment
+/// has succeeded.
+pub(crate) async fn follow_checkout(session: &Session, project: &Project, is_whole: bool) {
     let mut directories = project.working_dir.ancestors();
     if session.endpoint.kubeconfig().is_some() || !directories.any(|at| at.join(".git").exists()) {
         return;
     }
-    match update(session, project).await {
+    match update(session, project, is_whole).await {
         Ok(paths) => {
             for path in paths {
                 let path = escape::line(&path);
@@ -38,7 +39,7 @@ pub(crate) async fn follow_checkout(session: &Session, project: &Project) {
     }
 }
 
-async fn update(session: &Session, project: &Project) -> Result<Vec<String>> {
+async fn update(session: &Session, project: &Project, is_whole: bool) -> Result<Vec<String>> {
     let (sources, name) = (session.sources().await?, project.name.parse()?);
     let settings = match sources.inspect(&name).await {
         Err(error) if error.kind() == Kind::NotFound => return Ok(Vec::new()),
@@ -56,6 +57,12 @@ async fn update(session: &Session, project: &Project) -> Result<Vec<String>> {
         }
     }
     if files.is_empty() {
+        return Ok(Vec::new());
+    }
+    if !is_whole {
+        out::note(
+            "The Git source keeps its copies of the files of `--with-file`: an `up` of all services updates them",
+        );
         return Ok(Vec::new());
     }
     sources.update_files(&name, files).await

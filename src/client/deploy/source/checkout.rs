@@ -8,6 +8,7 @@ use orc_base::{Context, Error, Kind, Result, fs, os};
 use orc_compose::grants::{self, Surroundings};
 use orc_compose::load::files::{self, Files, LocalFiles, PathKind};
 use orc_compose::load::{self, LoadOptions, Loaded};
+use orc_compose::model::{Severity, Subject};
 use orc_compose::record::Location;
 use orc_compose::stack::objects::stack_of;
 use orc_compose::state::labels;
@@ -76,6 +77,12 @@ pub fn allow_flags<'g>(grants: impl IntoIterator<Item = &'g String>) -> String {
         }
     });
     Vec::from_iter(flags).join(" ")
+}
+
+fn uncommitted(problem: &str) -> Error {
+    Error::not_found(format!(
+        "{problem}: commit the file, or pass it to `orc source add` with `--with-file`"
+    ))
 }
 
 impl<'a> Checkout<'a> {
@@ -191,12 +198,19 @@ impl<'a> Checkout<'a> {
             ..LoadOptions::default()
         };
         let mut loaded = load::load_from(&options, self).map_err(|error| match error.kind() {
-            Kind::NotFound => Error::not_found(format!(
-                "{error}: commit the file, or pass it to `orc source add` with `--with-file`"
-            )),
+            Kind::NotFound => uncommitted(&error.to_string()),
             _ => error,
         })?;
         let project = &mut loaded.project;
+        let tree = format!("{}/", os::to_slash(&self.tree));
+        let missing = project.findings.iter().find(|finding| {
+            finding.severity == Severity::Missing
+                && finding.text.contains(&format!(".file: file {tree}"))
+                && matches!(&finding.subject, Subject::Service(name) if project.services.contains_key(name))
+        });
+        if let Some(finding) = missing {
+            return Err(uncommitted(&finding.text.replace(&tree, "")));
+        }
         // The search for a Compose file goes upwards, where another project may be.
         let is_above = project.working_dir != options.working_dir
             && options.working_dir.starts_with(&project.working_dir);
