@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use clap::Args;
-use orc_base::{Context, Error, Result, id, os, text};
+use orc_base::{Context, Error, Result, id, text};
 use orc_commands::input;
 use orc_compose::grants;
 use orc_deploy::source::checkout::allow_flags;
@@ -108,7 +108,7 @@ impl Add {
     fn secrets(&self) -> Result<Secrets> {
         let file = |text: &String| {
             let (path, local) = text.split_once('=').unwrap_or((text, text));
-            Ok((os::to_slash(path), files::read(local)?))
+            Ok((files::stored_path(path), files::read(local)?))
         };
         Ok(Secrets {
             variables: input::build_args(&self.env)?,
@@ -133,7 +133,7 @@ impl Add {
                 files: self.file,
                 env_files: self.env_file,
                 env_name,
-                followed_files: unmapped.map(os::to_slash).collect(),
+                followed_files: unmapped.map(|path| files::stored_path(path)).collect(),
                 profiles: self.profile,
                 prefers_cluster: self.cluster,
                 grants: self.allow.into_iter().collect(),

@@ -1,9 +1,10 @@
 //! The files of `--with-file`, and how they follow the deployments from a checkout.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use orc_base::{Kind, Result};
+use orc_base::{Kind, Result, os};
 use orc_commands::input;
 use orc_compose::model::Project;
 use orc_deploy::connection::Connection as _;
@@ -12,6 +13,12 @@ use orc_terminal::{escape, out};
 use crate::session::Session;
 
 pub(super) const MAX_FILE_BYTES: u64 = 256 << 10;
+
+/// The path as a source stores it, which is relative.
+pub(super) fn stored_path(path: &str) -> String {
+    let (path, here) = (Path::new(path), std::env::current_dir().unwrap_or_default());
+    os::to_slash(path.strip_prefix(here).unwrap_or(path))
+}
 
 /// The content, as a source stores it.
 pub(super) fn read(path: &str) -> Result<String> {

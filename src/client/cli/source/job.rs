@@ -24,6 +24,8 @@ pub(super) async fn run(session: &Session) -> Result<()> {
     connect_if_running(&session.endpoint)
         .await?
         .ok_or_else(|| Error::unavailable("the daemon is not running"))?;
+    // The log's readers reach the daemon in their own way.
+    orc_terminal::hints::select(orc_terminal::hints::Selection::default());
     let flags = ProjectFlags {
         progress: Mode::Plain,
         ansi: Ansi::Never,

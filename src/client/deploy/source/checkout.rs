@@ -209,7 +209,8 @@ impl<'a> Checkout<'a> {
                 && matches!(&finding.subject, Subject::Service(name) if project.services.contains_key(name))
         });
         if let Some(finding) = missing {
-            return Err(uncommitted(&finding.text.replace(&tree, "")));
+            let problem = finding.text.lines().next().unwrap_or_default();
+            return Err(uncommitted(&problem.replace(&tree, "")));
         }
         // The search for a Compose file goes upwards, where another project may be.
         let is_above = project.working_dir != options.working_dir
