@@ -485,8 +485,8 @@ impl Up {
             .await
             .inspect_err(suggest_copy)?;
         if !flags.dry_run && !flags.as_docker() {
-            crate::source::files::follow_checkout(session, &project, self.services.is_empty())
-                .await;
+            let is_whole = self.services.is_empty() && !self.converge.no_recreate;
+            crate::source::files::follow_checkout(session, &project, is_whole).await;
         }
         if ends_early {
             out::line(

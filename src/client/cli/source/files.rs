@@ -26,7 +26,7 @@ pub(super) fn read(path: &str) -> Result<String> {
 }
 
 /// Gives the project's Git source the uncommitted files that `up` has just deployed, so that the next commit does not
-/// undo them. Only an `up` of all services has deployed them all. A failure is only a warning, because the deployment
+/// undo them. Only an `up` that updates every service has done so. A failure is only a warning, because the deployment
 /// has succeeded.
 pub(crate) async fn follow_checkout(session: &Session, project: &Project, is_whole: bool) {
     let mut directories = project.working_dir.ancestors();
@@ -68,7 +68,7 @@ async fn update(session: &Session, project: &Project, is_whole: bool) -> Result<
     }
     if !is_whole {
         out::note(
-            "The Git source keeps its copies of the files of `--with-file`: an `up` of all services updates them",
+            "The Git source keeps its copies of the files of `--with-file`: this `up` may not have deployed them",
         );
         return Ok(Vec::new());
     }
