@@ -74,7 +74,7 @@ impl Plan {
     pub(crate) async fn run(self, session: &Session, mut flags: ProjectFlags) -> Outcome {
         flags.creates_copy = self.converge.worktree;
         let project = flags.load(&self.services)?;
-        let options = Up {
+        let mut options = Up {
             no_deps: self.no_deps,
             start: !self.no_start,
             wait: self.wait,
@@ -86,6 +86,7 @@ impl Plan {
         let mut context = flags.open_target(session, &project).await?;
         context.options.dry_run = true;
         orc_deploy::worktree::owner::confirm_takeover(&context).await?;
+        crate::source::checkout::take_over(session, &context, &mut options).await?;
         let copies_images = context.copy_group_images(&options).await?;
         context.yes = self.converge.yes;
         let old_images = old_code::kept_images(&context, &options).await;

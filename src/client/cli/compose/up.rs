@@ -31,6 +31,7 @@ use orc_terminal::status::is_truthy;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;
+use crate::source::checkout;
 
 const IGNORE_ORPHANS: &str = "COMPOSE_IGNORE_ORPHANS";
 
@@ -180,6 +181,7 @@ impl Create {
         let mut context = flags.open_for_release(session, &project).await?;
         context.yes = yes;
         owner::confirm_takeover(&context).await?;
+        checkout::take_over(session, &context, &mut request).await?;
         context
             .submit(Change::Apply(request, Command::Create))
             .await?;
@@ -449,6 +451,7 @@ impl Up {
         let mut context = flags.open_for_release(session, &project).await?;
         context.yes = yes;
         owner::confirm_takeover(&context).await?;
+        let source = checkout::take_over(session, &context, &mut request).await?;
         let suggest_copy = |failure: &Failure| {
             let kind = failure.error.as_ref().map(Error::kind);
             if kind == Some(Kind::Conflict) {
@@ -484,9 +487,9 @@ impl Up {
             .submit_interruptible(Change::Apply(request, Command::Up))
             .await
             .inspect_err(suggest_copy)?;
-        if !flags.dry_run && !flags.as_docker() {
+        if let Some(source) = source.filter(|_| !flags.dry_run) {
             let is_whole = self.services.is_empty() && !self.converge.no_recreate;
-            crate::source::files::follow_checkout(session, &project, is_whole).await;
+            checkout::share_files(session, &project, source, is_whole).await;
         }
         if ends_early {
             out::line(

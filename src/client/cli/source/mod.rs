@@ -1,6 +1,7 @@
 //! `orc source`: deployment from Git.
 
 mod add;
+pub(crate) mod checkout;
 pub(crate) mod command;
-pub(crate) mod files;
+mod files;
 mod job;
