@@ -14,6 +14,7 @@ use orc_host::container::Mount;
 use orc_host::journal::{Entry, PendingRestore};
 use orc_host::swarm::volumes::VolumeState;
 use orc_host::volume::aside::Aside;
+use orc_host::volume::project_files::{BIND_VOLUME, SENT_LABEL};
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_terminal::out;
 
@@ -26,8 +27,13 @@ use crate::context::ProjectContext;
 pub(super) async fn remember(
     context: &ProjectContext<'_>,
     journal: &RestoreJournal,
-    replaced: Vec<(String, Destination)>,
+    mut replaced: Vec<(String, Destination)>,
 ) -> Result<()> {
+    for (node, destination) in &mut replaced {
+        let label = sent_label(context, node, &destination.source).await;
+        let labels = &mut destination.spec.labels;
+        labels.extend(label.map(|label| (SENT_LABEL.into(), label)));
+    }
     // The data belongs to the last revision that ran, even if it failed or was removed.
     let has_run = |revision: &&Revision| {
         revision
@@ -65,6 +71,14 @@ pub(super) async fn remember(
         stored.restored = Some(new);
     })
     .await
+}
+
+/// Without its label, a sent directory that an undo brings back would be data. That is the result in case of doubt.
+async fn sent_label(context: &ProjectContext<'_>, node: &str, source: &Source) -> Option<String> {
+    let name = source.volume_name().filter(|it| it.contains(BIND_VOLUME))?;
+    let membership = context.connection.membership().await.ok()?;
+    let files = membership.project_files(node).await.ok()?;
+    Some(files.sent_directory(name, false).await.ok()??.label)
 }
 
 /// The services that run with any of `sources`.

@@ -234,7 +234,7 @@ impl Checkout {
     }
 }
 
-/// A directory is data if it is very large or has a database file.
+/// A very large directory is data.
 fn may_be_code(directory: &Path) -> std::io::Result<bool> {
     let (mut pending, mut entries, mut bytes) = (vec![directory.to_owned()], 0, 0);
     while let Some(directory) = pending.pop() {
@@ -242,10 +242,7 @@ fn may_be_code(directory: &Path) -> std::io::Result<bool> {
             let entry = entry?;
             let (path, metadata) = (entry.path(), entry.metadata()?);
             (entries, bytes) = (entries + 1, bytes + metadata.len());
-            if entries > MAX_REPLACEABLE_ENTRIES
-                || bytes > MAX_REPLACEABLE_BYTES
-                || metadata.is_file() && is_database(&path)
-            {
+            if entries > MAX_REPLACEABLE_ENTRIES || bytes > MAX_REPLACEABLE_BYTES {
                 return Ok(false);
             }
             pending.extend(metadata.is_dir().then_some(path));

@@ -105,7 +105,7 @@ pub struct PathState {
 }
 
 /// The result of [`ProjectFiles::sent_directory`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SentDirectory {
     /// The fingerprint of the version that the volume was created with.
     pub first: String,
@@ -113,6 +113,8 @@ pub struct SentDirectory {
     pub version: String,
     /// Something has written to it, or has one of its files open for writing.
     pub is_data: bool,
+    /// The value of its [`SENT_LABEL`].
+    pub label: String,
 }
 
 /// Gives a volume another version of its directory. Fails if it [is data](SentDirectory::is_data).

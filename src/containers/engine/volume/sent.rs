@@ -112,6 +112,7 @@ pub(super) fn inspect(core: &Core, volume: &Volume, compare: bool) -> Option<Sen
             String::new()
         },
         is_data: !is_unwritten,
+        label: volume.labels.get(SENT_LABEL)?.clone(),
     })
 }
 

@@ -32,7 +32,7 @@ impl Planner<'_> {
             return Ok(Some(SentDirectory {
                 first: planned.version.clone(),
                 version: planned.version.clone(),
-                is_data: false,
+                ..SentDirectory::default()
             }));
         }
         let files = self.server.membership.project_files(&planned.node).await?;

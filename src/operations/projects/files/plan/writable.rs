@@ -153,7 +153,7 @@ impl Planner<'_> {
             let reason = if is_file || stat.is_replaceable || self.up.rollback {
                 ""
             } else {
-                " and has a database file or is very large"
+                " and very large"
             };
             self.world.job.warn_once(format!(
                 "{} is writable{reason}, so its data stays in volume {} and later local changes are not sent: if services only read it, add `:ro` and deploy once with `--allow-empty-volumes`",
