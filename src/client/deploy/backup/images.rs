@@ -13,12 +13,9 @@ use orc_terminal::{escape, out};
 use crate::backup::session::Session;
 use crate::connection::Connection;
 
-/// Loads or pulls the images. Returns the ID or digest reference for each service.
-pub(super) async fn fetch(
-    connection: &dyn Connection,
-    session: &Session,
-) -> Result<BTreeMap<String, String>> {
-    let (host, mut images) = (connection.host().await?, BTreeMap::new());
+/// Loads the backup's images that the host lacks. Returns the ID for each service.
+pub(super) async fn load(host: &dyn Host, session: &Session) -> Result<BTreeMap<String, String>> {
+    let mut images = BTreeMap::new();
     for (index, item) in session.manifest.items.iter().enumerate() {
         let ItemKind::Image { id, services } = &item.kind else {
             continue;
@@ -34,6 +31,16 @@ pub(super) async fn fetch(
         }
         images.extend(services.iter().map(|service| (service.clone(), id.clone())));
     }
+    Ok(images)
+}
+
+/// Loads or pulls the images. Returns the ID or digest reference for each service.
+pub(super) async fn fetch(
+    connection: &dyn Connection,
+    session: &Session,
+) -> Result<BTreeMap<String, String>> {
+    let host = connection.host().await?;
+    let mut images = load(&*host, session).await?;
     for (service, digest) in &session.manifest.digests {
         if host.inspect_image(digest).await.is_err() {
             out::note(&escape::line(&format!("Pulling {digest}")));

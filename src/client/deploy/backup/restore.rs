@@ -504,6 +504,8 @@ impl Restore {
         if self.own.is_some() && !self.start {
             return Ok(());
         }
+        // Nothing names them while the services stop, so a prune or a node's garbage collection may have taken them.
+        images::load(&*connection.host().await?, session).await?;
         self.deploy(&context, definition, &images, inherited).await
     }
 
