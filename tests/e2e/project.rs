@@ -218,6 +218,8 @@ transcripts! {
     closed_namespace: host;
     scoped_workloads: host;
     new_replicas: host;
+    remote_replicas: cluster;
+    restored_images: host;
     hurried_restore: host;
     attributes: host, cluster;
     commands: host, cluster;

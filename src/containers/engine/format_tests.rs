@@ -32,5 +32,6 @@ fn optional_members_decode() {
     assert_round_trip::<VolumeRecord>("../optional-members/volume.json");
     assert_round_trip::<ClusterNetwork>("../optional-members/cluster-network.json");
     assert_round_trip::<ClusterNetwork>("../optional-members/cluster-policies.json");
+    assert_round_trip::<ClusterNetwork>("../optional-members/cluster-proxied-ports.json");
     assert_round_trip::<ClusterNetwork>("../optional-members/cluster-namespaces.json");
 }

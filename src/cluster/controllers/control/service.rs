@@ -122,7 +122,7 @@ struct Backend<'w> {
     ports: Vec<Value>,
 }
 
-fn selects_pod(service: &Service, labels: &orc_kube::selector::Labels) -> bool {
+pub(crate) fn selects_pod(service: &Service, labels: &orc_kube::selector::Labels) -> bool {
     let selector = service
         .spec
         .as_ref()
@@ -182,18 +182,25 @@ fn addresses(pod: &Pod) -> Vec<String> {
     all
 }
 
-/// Resolves a Service port for this pod. `None` if the pod has no port of that name.
+pub(crate) fn protocol(port: &ServicePort) -> &str {
+    port.protocol.as_deref().unwrap_or("TCP")
+}
+
+/// The pod's port for a Service port. `None` if the pod has no port of that name.
+pub(crate) fn target_port(port: &ServicePort, pod: Option<&Pod>) -> Option<i32> {
+    match &port.target_port {
+        None | Some(IntOrString::Int(0)) => Some(port.port),
+        Some(IntOrString::Int(number)) => Some(*number),
+        Some(IntOrString::String(name)) => pods::named_port(pod?, name, protocol(port)),
+    }
+}
+
+/// The entry of an EndpointSlice's `ports` for this pod.
 fn resolve_port(port: &ServicePort, pod: &Pod) -> Option<Value> {
-    let protocol = port.protocol.as_deref().unwrap_or("TCP");
-    let number = match &port.target_port {
-        None | Some(IntOrString::Int(0)) => port.port,
-        Some(IntOrString::Int(number)) => *number,
-        Some(IntOrString::String(name)) => pods::named_port(pod, name, protocol)?,
-    };
     let mut value = json!({
         "name": port.name.as_deref().unwrap_or_default(),
-        "port": number,
-        "protocol": protocol,
+        "port": target_port(port, Some(pod))?,
+        "protocol": protocol(port),
     });
     if let Some(application) = &port.app_protocol {
         value["appProtocol"] = json!(application);

@@ -7,6 +7,7 @@
 mod health;
 pub(crate) mod overlays;
 pub mod policy;
+mod proxied;
 mod slices;
 mod table;
 pub(crate) mod tracker;
@@ -97,7 +98,7 @@ impl NetworkWatcher {
         applied.send_replace(self.informers.revision(&ENDPOINT_SLICE).unwrap_or(0));
     }
 
-    /// Watches NetworkPolicies and, while any exist, this node's pods.
+    /// Watches NetworkPolicies and, while any exist or a route protects a port, this node's pods.
     async fn watch_policies(&mut self) -> Result<()> {
         let (objects, tracker) = (&*self.objects, &mut self.tracker);
         let is_watched = |informers: &Informers, kind| {
@@ -111,7 +112,7 @@ impl NetworkWatcher {
                 .add(objects, WatchSpec::all(&NETWORK_POLICY), on_object)
                 .await?;
         }
-        if tracker.cache.network_policies.all().next().is_none() {
+        if !tracker.needs_pods() {
             self.informers
                 .remove(&POD)
                 .into_iter()

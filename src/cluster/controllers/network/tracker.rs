@@ -16,6 +16,7 @@ use orc_reconcile::reference::Kind;
 use orc_swarm::keys::NETWORKS;
 
 use crate::network::overlays::Overlays;
+use crate::network::proxied::ProtectedCalls;
 use crate::network::table::{self, FamilyRecords, NodeAddressing, ServiceRecords};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
@@ -35,6 +36,7 @@ pub enum Update {
 pub(crate) struct Tracker {
     pub(crate) cache: Cache,
     pub(crate) addressing: NodeAddressing,
+    protected: ProtectedCalls,
     /// The names of each service's slices.
     slices: BTreeMap<ServiceKey, BTreeSet<String>>,
     /// The services whose slices have changed since the last update.
@@ -64,6 +66,7 @@ impl Tracker {
         Self {
             cache: Cache::new(informer::kinds()),
             addressing,
+            protected: ProtectedCalls::default(),
             slices: BTreeMap::new(),
             changed: BTreeSet::new(),
             network: None,
@@ -95,13 +98,20 @@ impl Tracker {
                 change
             }
         };
+        let protects =
+            change.target.kind == Kind::of::<Service>() && self.protected.update(&change);
         if change.target.kind == Kind::of::<EndpointSlice>() {
             self.index_slice(&change);
-        } else if self.can_wait(&change) {
+        } else if !protects && self.can_wait(&change) {
             self.has_new_services = true;
         } else {
             self.layout = None;
         }
+    }
+
+    /// Whether the network depends on this node's pods.
+    pub(super) fn needs_pods(&self) -> bool {
+        !self.protected.is_empty() || self.cache.network_policies.all().next().is_some()
     }
 
     /// Whether the change concerns a Service that is not served yet. A Service on an overlay network cannot
@@ -201,6 +211,7 @@ impl Tracker {
     fn recompute(&mut self) -> Option<ClusterNetwork> {
         self.has_new_services = false;
         let (mut network, mut overlays) = table::base_network(&self.cache, &self.addressing)?;
+        self.protected.add_to(&mut network.policies, &self.cache);
         let (mut services, mut lists) = (BTreeMap::new(), <[FamilyRecords; 2]>::default());
         for service in self.cache.services.all() {
             let key = (service.namespace().to_owned(), service.name().to_owned());

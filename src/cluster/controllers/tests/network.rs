@@ -436,3 +436,37 @@ fn new_services_wait_without_delaying_other_changes() {
     );
     assert_eq!(full_update(&mut incremental).segments.len(), 1);
 }
+
+#[test]
+fn only_the_ports_of_routes_with_access_control_are_proxied() {
+    let pods = r#"pod shop/api label:app=api spec:containers.0.ports=[{"name":"http","containerPort":8080}]
+        pod shop/web label:app=web"#;
+    let port = |target: &str| format!(r#"spec:ports=[{{"port":80,"targetPort":{target}}}]"#);
+    let allow = r#"{"internal":true,"port":80,"allow":["web"]}"#;
+    let diverted = r#"{"internal":"web","port":80,"allow_from":["10.0.0.0/8"]}"#;
+    let public = r#"{"host":"shop.example","port":80,"allow_from":["10.0.0.0/8"]}"#;
+    // The ports of api, of web, and of a pod that the node has not seen yet.
+    for (route, ports, expected) in [
+        (allow, String::new(), "{80} {} {80}"),
+        (allow, port("8000"), "{8000} {} {8000}"),
+        (allow, port(r#""http""#), "{8080} {} {}"),
+        (diverted, String::new(), "{} {80} {80}"),
+        (r#"{"internal":true,"port":80}"#, port("80"), "{} {} {}"),
+        (public, port("80"), "{} {} {}"),
+    ] {
+        let mut tracker = tracker(&format!("{pods}\nsvc shop/web pick:app=web"));
+        full_update(&mut tracker);
+        let (kind, service) = object(&format!(
+            "svc shop/api pick:app=api spec:clusterIP=10.96.0.7 {ports} annotation:orc.dev/route={route}"
+        ));
+        tracker.apply(CacheUpdate::Upsert(kind, service));
+        // Only a Service that protects nothing may wait for a later update.
+        let policies = match tracker.update() {
+            Some(Update::Full(network)) => network.policies,
+            _ => Default::default(),
+        };
+        let found = ["pod-api", "pod-web", "pod-new"]
+            .map(|uid| format!("{:?}", policies.for_pod("shop", uid).proxied_ports));
+        assert_eq!(found.join(" "), expected, "{route} {ports}");
+    }
+}

@@ -11,21 +11,29 @@ use serde::{Deserialize, Serialize};
 pub struct Policies {
     /// The namespaces that have a policy.
     pub namespaces: BTreeSet<String>,
-    /// The pods of those namespaces, by UID.
+    /// All [`PodPolicy::proxied_ports`] of each namespace that has an internal route with access control.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub proxied_ports: BTreeMap<String, BTreeSet<u16>>,
+    /// The pods of both kinds of namespace, by UID.
     pub pods: BTreeMap<String, PodPolicy>,
 }
 
 impl Policies {
     pub fn is_empty(&self) -> bool {
-        self.namespaces.is_empty()
+        self.namespaces.is_empty() && self.proxied_ports.is_empty()
     }
 
-    /// Returns a pod's policy. A pod that is not known yet is fully isolated if its namespace has a policy.
+    /// Returns a pod's policy. A pod that is not known yet gets every restriction that its namespace may have.
     pub fn for_pod(&self, namespace: &str, uid: &str) -> PodPolicy {
         let unknown = || self.namespaces.contains(namespace).then(Vec::new);
         self.pods.get(uid).cloned().unwrap_or_else(|| PodPolicy {
             ingress: unknown(),
             egress: unknown(),
+            proxied_ports: self
+                .proxied_ports
+                .get(namespace)
+                .cloned()
+                .unwrap_or_default(),
         })
     }
 }
@@ -37,6 +45,9 @@ pub struct PodPolicy {
     pub ingress: Option<Vec<AllowRule>>,
     /// Rules for outgoing connections.
     pub egress: Option<Vec<AllowRule>>,
+    /// The TCP ports that other pods reach only through a proxy, which checks their callers.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub proxied_ports: BTreeSet<u16>,
 }
 
 /// One allow rule of a NetworkPolicy.

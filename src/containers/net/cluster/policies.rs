@@ -93,12 +93,60 @@ pub(crate) fn render(
             .into_iter()
             .map(|(pods, name)| address_set(name, pods.iter().copied().collect())),
     );
+    refuse_direct_calls(&mut table, pods, local, nodes);
     Ruleset {
         tables: [table]
             .into_iter()
             .chain(local.bridge_filter.then(|| bridge_table(name, pods, local)))
             .collect(),
     }
+}
+
+/// The caller's node sends a call to its proxy only once it has learned the replica's address, so the replica's node
+/// refuses other pods until then. What this node has translated is for a published port, or was known to it.
+fn refuse_direct_calls(
+    table: &mut Table,
+    pods: &BTreeMap<Ipv4Addr, PodPolicy>,
+    local: LocalNode,
+    nodes: &[Peer],
+) {
+    use Statement::{CtStatusDnat, Established, InSet, InSubnet, Reject};
+    let keys = Vec::from_iter(pods.iter().flat_map(|(pod, policy)| {
+        policy.proxied_ports.iter().map(|port| {
+            vec![
+                Value::Address((*pod).into()),
+                Value::Protocol(Protocol::Tcp),
+                Value::Port(*port),
+            ]
+        })
+    }));
+    if keys.is_empty() {
+        return;
+    }
+    let own = |Peer { pods, .. }: &Peer| [pods.address(), pods.first_host(), proxy_address(*pods)];
+    let types = [Type::Address, Type::Protocol, Type::Port];
+    table.sets.extend([
+        Set::from_keys("proxied", &types, keys),
+        address_set("nodes", nodes.iter().flat_map(own).collect()),
+    ]);
+    let from_node = InSet(vec![Field::Source], "nodes".into());
+    let accepted = [Established, CtStatusDnat, from_node];
+    let accepted = accepted.map(|test| vec![test, Statement::Verdict(Verdict::Accept)]);
+    let target = vec![Field::Destination, Field::Protocol, Field::DestinationPort];
+    let refused = vec![
+        InSubnet(Field::Source, local.cluster.into()),
+        InSet(target, "proxied".into()),
+        Reject(Family::Ip),
+    ];
+    let rules = accepted.into_iter().chain([refused]).collect();
+    let chain = Chain::base(
+        "direct_calls",
+        HookKind::Filter,
+        HookPoint::Forward,
+        0,
+        rules,
+    );
+    table.chains.push(chain);
 }
 
 /// `None` if `allowed` matches nothing in this address family.

@@ -265,7 +265,7 @@ fn ipv6_clients_are_relayed_unless_their_address_matters() {
         let set_ingress = |ingress| {
             let policy = PodPolicy {
                 ingress,
-                egress: None,
+                ..PodPolicy::default()
             };
             env.run(
                 env.net
