@@ -182,8 +182,15 @@ impl Sources for Service {
             *number = record.enqueue(request.clone(), latest(&project), self.daemon.clock.now());
             if number.is_ok() { Some(record) } else { stored }
         };
+        let before = self.store.get(&name).await;
         self.store.sources.update(&name, cluster, &add).await?;
         self.changed.notify_one();
+        if let Ok(before) = before {
+            let after = self.store.get(&name).await?;
+            self.store
+                .remove_displaced_logs(&before.source, &after.source)
+                .await?;
+        }
         number.into_inner()
     }
 

@@ -61,16 +61,26 @@ impl Store {
         };
         self.sources.update(project, before.cluster, &apply).await?;
         let (value, after) = outcome.into_inner()?;
+        self.remove_displaced_logs(&before, &after).await?;
+        Ok(value)
+    }
+
+    /// A new run displaces an old one.
+    pub(crate) async fn remove_displaced_logs(
+        &self,
+        before: &Source,
+        after: &Source,
+    ) -> Result<()> {
         for run in before
             .runs
             .iter()
             .filter(|run| after.run(run.number).is_none())
         {
             self.logs
-                .remove(&RunLog::name(project, run.number), before.cluster)
+                .remove(&RunLog::name(&before.project, run.number), before.cluster)
                 .await?;
         }
-        Ok(value)
+        Ok(())
     }
 
     pub(crate) async fn remove(&self, source: &Source) -> Result<()> {
