@@ -202,6 +202,11 @@ pub fn read_ignore_file(root: &Root, names: &[String]) -> Result<Option<String>>
     Ok(None)
 }
 
+/// Whether `.dockerignore` is UTF-16, in which Docker's client matches nothing.
+pub fn has_utf16_ignore_file(root: &Root) -> bool {
+    read(root, ".dockerignore", MAX_IGNORE_BYTES as u64).is_ok_and(|bytes| bytes.contains(&0))
+}
+
 fn read(root: &Root, path: &str, limit: u64) -> Result<Vec<u8>> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK;
     let file = root.open_at(path, flags, rustix::fs::Mode::empty())?;

@@ -76,9 +76,11 @@ pub(crate) async fn read(
     let ignore = ignore.map(|text| Ignore::parse(&text)).transpose();
     let ignore = ignore.context(|| "read the ignore file")?;
     let mut ignore = ignore.unwrap_or_default();
-    if !contexts::is_client_directory(&spec.context) {
+    let is_classic = !session::is_buildkit(&shared.request);
+    let is_unfiltered = contexts::is_client_directory(&spec.context)
+        || is_classic && contexts::has_utf16_ignore_file(&main);
+    if !is_unfiltered {
         // An archive or a repository is taken whole. A classic client has applied the rules, except to these files.
-        let is_classic = !session::is_buildkit(&shared.request);
         let files = [context_path, ".dockerignore"];
         ignore = ignore.restricted_to(if is_classic { &files } else { &[] })?;
     }
