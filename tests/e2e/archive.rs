@@ -434,25 +434,19 @@ fn cp_symlink_race_cannot_escape() {
     });
     let before = mounts(&lab);
     let race = "
-        echo in > payload; done=0
-        for n in $(seq 100); do
-            orc cp -q payload c:/a/x/written 2> /dev/null && done=$((done + 1))
-            orc cp -q c:/a/x/secret out 2> /dev/null && cat out && rm -f out
-            orc cp -q c:/a/x/. outdir 2> /dev/null && cat outdir/secret; rm -rf outdir
-        done
-        echo $done";
-    let output = lab.sh(lab.path(), race).ok();
+        echo in > payload
+        orc cp -q payload c:/a/x/written 2> /dev/null && echo written
+        orc cp -q c:/a/x/secret out 2> /dev/null && cat out && rm -f out
+        orc cp -q c:/a/x/. outdir 2> /dev/null && cat outdir/secret; rm -rf outdir";
+    // On a busy machine, all rounds together exceed the time limit of one command.
+    let output = String::from_iter((0..100).map(|_| lab.sh(lab.path(), race).ok()));
     assert!(!output.contains("of the host"), "{output}");
     assert!(
         output.contains("inside"),
         "no copy from the container succeeded: {output}"
     );
-    let written = output
-        .lines()
-        .last()
-        .and_then(|line| line.parse::<u32>().ok());
     assert!(
-        written.is_some_and(|times| times > 0),
+        output.contains("written"),
         "no copy to the container succeeded: {output}"
     );
     assert_eq!(tree(&sentinel), ["secret = of the host"]);
