@@ -138,7 +138,7 @@ fn shares_network(core: &Core, container: &ContainerHandle) -> bool {
                 .is_ok_and(|owner| owner.id() == container.id()),
             _ => sandbox.is_some() && record.sandbox == sandbox,
         };
-        has_joined && other.id() != container.id() && other.phase().is_running()
+        has_joined && other.id() != container.id() && other.phase().may_have_process()
     })
 }
 

@@ -98,7 +98,7 @@ impl ContainerHandle {
             starting: matches!(phase, Phase::Starting { .. }),
             running: phase.is_running(),
             stopped: phase.is_stopped(),
-            torn_down: !phase.is_running() && !matches!(phase, Phase::Starting { .. }),
+            torn_down: !phase.may_have_process(),
             exit: phase.exit().cloned(),
             ..WaitState::default()
         };

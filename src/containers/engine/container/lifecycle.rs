@@ -123,6 +123,11 @@ impl Phase {
         matches!(self, Self::Running { .. })
     }
 
+    /// The process is executed, and may be seen from outside, before the phase becomes `Running`.
+    pub(crate) fn may_have_process(&self) -> bool {
+        matches!(self, Self::Starting { .. } | Self::Running { .. })
+    }
+
     /// Whether the container is not running and will not restart by itself.
     pub(crate) fn is_stopped(&self) -> bool {
         matches!(

@@ -10,7 +10,6 @@ use orc_host::container::NetworkMode;
 use orc_net::model::Sandbox;
 
 use crate::config::etc_files::{self, Params};
-use crate::container::lifecycle::Phase;
 use crate::core::Core;
 use crate::state::records::ContainerRecord;
 
@@ -74,9 +73,8 @@ pub(crate) async fn prepare(core: &Core, record: &ContainerRecord) -> Result<()>
         return Ok(());
     };
     for container in core.containers.all() {
-        let (other, phase) = (container.record(), container.phase());
-        let is_active = phase.is_running() || matches!(phase, Phase::Starting { .. });
-        if is_active
+        let other = container.record();
+        if container.phase().may_have_process()
             && other.sandbox == record.sandbox
             && other.id != record.id
             && (is_own || is_used(core, &other))

@@ -163,11 +163,7 @@ fn remove_unknown_path(path: &Path) {
 
 async fn observe(core: &Arc<Core>, container: &Arc<ContainerHandle>) -> Observed {
     let state = container.state();
-    let was_running = matches!(
-        state.lifecycle.phase,
-        Phase::Running { .. } | Phase::Starting { .. }
-    );
-    if !was_running || state.boot != core.boot_id {
+    if !state.lifecycle.phase.may_have_process() || state.boot != core.boot_id {
         return Observed::NotRunning;
     }
     let mut adoption = adopt(core.clone(), container.clone()).boxed();
