@@ -1,6 +1,6 @@
 //! The Rabin fingerprint of a sliding window, by which restic's format cuts files into chunks.
 //!
-//! This replaces the crate `rustic_cdc`, with the names that `rustic_core` uses. `rustic_core` 0.13 makes a new
+//! This replaces the crate `rustic_cdc`, with the names that `rustic_core` uses. `rustic_core` 0.14 makes a new
 //! fingerprint for each file, and that crate divides 16,000 polynomials for its tables: that was most of the time of a
 //! backup of small files. The fingerprints are the same, so new backups share their chunks with older ones.
 

@@ -155,8 +155,6 @@ impl Writer {
             .parent_opts
             .parents
             .extend(self.parent.map(|(backup, _)| backup.id));
-        // `rustic_core` 0.13 has this test inverted: it compares inode numbers only if told to ignore them.
-        options.parent_opts.ignore_inode = true;
         self.snapshot.time = timestamp(time).to_zoned(TimeZone::UTC);
         let source = Inputs {
             inputs: Mutex::new(inputs),
@@ -294,5 +292,52 @@ impl Read for FileReader {
             count = end;
         }
         Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orc_host::backup;
+
+    use super::*;
+    use crate::progress::Reporter;
+    use crate::restic::lock::Holder;
+    use crate::restic::reader::Reader;
+
+    /// Renaming a directory leaves the times of its files alone, so only the inode tells two such files apart.
+    #[test]
+    fn a_file_with_the_same_size_and_times_is_read_again_only_if_its_inode_differs() {
+        let directory = tempfile::tempdir().unwrap();
+        let settings = backup::Repository {
+            location: Location::Directory(directory.path().to_owned()),
+            password: "password".into(),
+            region: None,
+            credentials: None,
+        };
+        let repository =
+            Repository::open(&settings, true, Holder::default(), Reporter::default()).unwrap();
+        let author = Author {
+            deployment: Deployment {
+                subject: "project/shop".into(),
+                hosts: ["host".into()].into(),
+                ..Deployment::default()
+            },
+            host: "host".into(),
+            location: settings.location,
+            is_manual: false,
+        };
+        let stored = [(1, 7, "old"), (2, 7, "odd"), (3, 8, "new")].map(|(second, inode, text)| {
+            let mut input = Input::file(3, true, Arc::new(move |_, _| Ok(text.into())));
+            input.entries[0].inode.1 = inode;
+            let mut writer = Writer::new(&repository, &author).unwrap();
+            writer.tag(&author, false, &BTreeMap::new());
+            let inputs = [("file".into(), input)].into();
+            let backup = writer.write(inputs, Time::from_secs(second)).unwrap();
+            let mut content = Vec::new();
+            let reader = Reader::open(&repository, &backup.id).unwrap();
+            reader.read("file", &mut content).unwrap();
+            String::from_utf8(content).unwrap()
+        });
+        assert_eq!(stored, ["old", "old", "new"]);
     }
 }
