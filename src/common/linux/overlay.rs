@@ -1,9 +1,8 @@
-//! Creates detached overlayfs mounts.
+//! Creates overlayfs mounts.
 //!
-//! Unless the caller attaches it, a mount is reachable only through its descriptor and is released when that
-//! is closed, so a crash leaks nothing. The upper directory may become an image layer and must be
-//! self-contained, so `index`, `metacopy` and `redirect_dir` are disabled
-//! (Documentation/filesystems/overlayfs.rst).
+//! A mount is either detached or in the caller's own mount namespace, so a crash leaks nothing. The upper
+//! directory may become an image layer and must be self-contained, so `index`, `metacopy` and `redirect_dir`
+//! are disabled (Documentation/filesystems/overlayfs.rst).
 //!
 //! Since Linux 6.7, layers are added one at a time with `lowerdir+`. Older kernels take a single `lowerdir`
 //! value of at most 255 bytes, in which layers are named by descriptor number. Longer lists go through
@@ -17,8 +16,9 @@ use std::sync::OnceLock;
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MountPropagationFlags, OpenTreeFlags,
-    UnmountFlags, fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsmount, fsopen,
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MountPropagationFlags, MoveMountFlags,
+    OpenTreeFlags, UnmountFlags, fsconfig_create, fsconfig_set_flag, fsconfig_set_string, fsmount,
+    fsopen, move_mount,
 };
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
@@ -67,39 +67,39 @@ pub struct UpperLayer<'a> {
     pub volatile: bool,
 }
 
-/// Mounts `lowers`, topmost first, under `writable`. Without `writable` the mount is read-only and needs at
-/// least two layers. `nodev` is always added to `attributes`.
+/// Creates a detached mount of `lowers`, topmost first, under `writable`. Without `writable` the mount is
+/// read-only and needs at least two layers. `nodev` is always added to `attributes`.
 pub fn mount_layers(
     lowers: &[impl AsRef<Path>],
     writable: Option<UpperLayer<'_>>,
     attributes: MountAttrFlags,
 ) -> Result<OwnedFd> {
-    mount_layers_labelled(lowers, writable, attributes, None)
+    let layers = Layers::open(lowers, writable, attributes, None)?;
+    match layers.mount_lowerdir_plus()? {
+        Some(mount) => Ok(mount),
+        None => layers.mount_lowerdir(),
+    }
 }
 
-/// [`mount_layers`] with an SELinux context for all files.
-pub fn mount_layers_labelled(
+/// Like [`mount_layers`], but mounts on `target`, with `label` as the SELinux context of all files.
+///
+/// The calling thread must have its own mount namespace, and with it its own working directory. No thread is
+/// started: a joined thread stays in its process for a moment, in which setns(2) refuses a user namespace.
+pub fn mount_layers_on(
+    target: &Path,
     lowers: &[impl AsRef<Path>],
     writable: Option<UpperLayer<'_>>,
     attributes: MountAttrFlags,
     label: Option<&str>,
 ) -> Result<OwnedFd> {
-    let layers = Layers {
-        label: label.map(str::to_owned),
-        lowers: lowers.iter().map(open_layer).collect::<Result<_>>()?,
-        upper_and_work: writable
-            .map(|writable| {
-                Ok::<_, Error>([open_layer(writable.upper)?, open_layer(writable.work)?])
-            })
-            .transpose()?,
-        volatile: writable.is_some_and(|writable| writable.volatile),
-        attributes: attributes | MountAttrFlags::MOUNT_ATTR_NODEV,
+    let layers = Layers::open(lowers, writable, attributes, label)?;
+    let Some(mount) = layers.mount_lowerdir_plus()? else {
+        return layers.mount_on(target);
     };
-    match layers.mount_lowerdir_plus() {
-        Err(MountError::NoLowerdirPlus) => layers.mount_lowerdir(),
-        Err(MountError::Other(error)) => Err(error),
-        Ok(mount) => Ok(mount),
-    }
+    let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+    move_mount(&mount, c"", CWD, target, flags)
+        .context(|| format!("mount the layers on {}", target.display()))?;
+    Ok(mount)
 }
 
 struct Layer {
@@ -161,31 +161,39 @@ struct Layers {
     label: Option<String>,
 }
 
-enum MountError {
-    /// The kernel does not support `lowerdir+`.
-    NoLowerdirPlus,
-    Other(Error),
-}
-
-impl From<Error> for MountError {
-    fn from(error: Error) -> Self {
-        Self::Other(error)
-    }
-}
-
 impl Layers {
-    fn mount_lowerdir_plus(&self) -> Result<OwnedFd, MountError> {
+    fn open(
+        lowers: &[impl AsRef<Path>],
+        writable: Option<UpperLayer<'_>>,
+        attributes: MountAttrFlags,
+        label: Option<&str>,
+    ) -> Result<Self> {
+        Ok(Self {
+            label: label.map(str::to_owned),
+            lowers: lowers.iter().map(open_layer).collect::<Result<_>>()?,
+            upper_and_work: writable
+                .map(|writable| {
+                    Ok::<_, Error>([open_layer(writable.upper)?, open_layer(writable.work)?])
+                })
+                .transpose()?,
+            volatile: writable.is_some_and(|writable| writable.volatile),
+            attributes: attributes | MountAttrFlags::MOUNT_ATTR_NODEV,
+        })
+    }
+
+    /// Returns `None` if the kernel does not support `lowerdir+`.
+    fn mount_lowerdir_plus(&self) -> Result<Option<OwnedFd>> {
         if !fsconfig_validates_options()? {
-            return Err(MountError::NoLowerdirPlus);
+            return Ok(None);
         }
         let overlay = open_fs_context()?;
         for (index, lower) in self.lowers.iter().enumerate() {
             match fsconfig_set_string(&overlay, "lowerdir+", lower.option_path()) {
-                Err(Errno::INVAL) if index == 0 => return Err(MountError::NoLowerdirPlus),
+                Err(Errno::INVAL) if index == 0 => return Ok(None),
                 other => other.context(|| format!("add layer {}", lower.path.display()))?,
             }
         }
-        Ok(self.finish(&overlay, Layer::option_path)?)
+        self.finish(&overlay, Layer::option_path).map(Some)
     }
 
     /// The value of `lowerdir`, relative to `/proc/thread-self/fd`.
@@ -214,7 +222,6 @@ impl Layers {
     /// mount(2) needs a mount point, so it runs in a temporary mount namespace, and a detached clone of
     /// the mount is returned. Copying the namespace makes this the slowest method.
     fn legacy_mount(mut self) -> Result<OwnedFd> {
-        let count = self.lowers.len();
         in_unshared_thread(UnshareFlags::FS | UnshareFlags::NEWNS, move || {
             let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
             rustix::mount::mount_change("/", private)?;
@@ -227,25 +234,36 @@ impl Layers {
                 *layer = open_layer(&layer.path)?;
             }
             let target = std::path::absolute(&self.lowers[0].path)?;
-            let mut flags = MountFlags::empty();
-            for (attribute, flag) in [
-                (MountAttrFlags::MOUNT_ATTR_RDONLY, MountFlags::RDONLY),
-                (MountAttrFlags::MOUNT_ATTR_NOSUID, MountFlags::NOSUID),
-                (MountAttrFlags::MOUNT_ATTR_NODEV, MountFlags::NODEV),
-                (MountAttrFlags::MOUNT_ATTR_NOEXEC, MountFlags::NOEXEC),
-            ] {
-                flags.set(flag, self.attributes.contains(attribute));
-            }
-            chdir_to_fd_dir()?;
-            rustix::mount::mount("overlay", &target, "overlay", flags, &*self.options()?)?;
-            let clone = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-            let mount = rustix::mount::open_tree(CWD, &target, clone)?;
+            let clone = OpenTreeFlags::OPEN_TREE_CLONE
+                | OpenTreeFlags::OPEN_TREE_CLOEXEC
+                | OpenTreeFlags::AT_EMPTY_PATH;
+            let mount = rustix::mount::open_tree(self.mount_on(&target)?, c"", clone)?;
             // The namespace is still alive after its thread is joined, and would keep the upper directory
             // busy.
             rustix::mount::unmount(&target, UnmountFlags::DETACH)?;
             Ok(mount)
         })
-        .context(|| format!("mount an overlay of {count} layers"))
+    }
+
+    /// Mounts with mount(2). No other thread may share the working directory.
+    fn mount_on(&self, target: &Path) -> Result<OwnedFd> {
+        let (target, options) = (std::path::absolute(target)?, self.options()?);
+        let mut flags = MountFlags::empty();
+        for (attribute, flag) in [
+            (MountAttrFlags::MOUNT_ATTR_RDONLY, MountFlags::RDONLY),
+            (MountAttrFlags::MOUNT_ATTR_NOSUID, MountFlags::NOSUID),
+            (MountAttrFlags::MOUNT_ATTR_NODEV, MountFlags::NODEV),
+            (MountAttrFlags::MOUNT_ATTR_NOEXEC, MountFlags::NOEXEC),
+        ] {
+            flags.set(flag, self.attributes.contains(attribute));
+        }
+        let previous = rustix::fs::open(".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+            .context(|| "open the working directory")?;
+        chdir_to_fd_dir()?;
+        let mounted = rustix::mount::mount("overlay", &target, "overlay", flags, &*options);
+        rustix::process::fchdir(previous)?;
+        mounted.context(|| format!("mount an overlay of {} layers", self.lowers.len()))?;
+        Ok(open_layer(&target)?.fd)
     }
 
     fn options(&self) -> Result<CString> {
@@ -265,6 +283,7 @@ impl Layers {
                 .iter()
                 .map(|label| format!(",context=\"{label}\"")),
         );
+        options.extend(self.xino().map(|xino| format!(",xino={xino}")));
         options.extend(disabled_features().iter().map(|key| format!(",{key}=off")));
         if options.len() > MAX_MOUNT_OPTIONS_LEN {
             return Err(Error::unsupported(
@@ -388,17 +407,12 @@ mod tests {
     }
 
     fn layers(lowers: &[PathBuf], upper_and_work: Option<[&Path; 2]>) -> Layers {
-        Layers {
-            volatile: upper_and_work.is_some(),
-            label: None,
-            lowers: lowers
-                .iter()
-                .map(open_layer)
-                .collect::<Result<_>>()
-                .unwrap(),
-            upper_and_work: upper_and_work.map(|both| both.map(|path| open_layer(path).unwrap())),
-            attributes: MountAttrFlags::MOUNT_ATTR_NODEV,
-        }
+        let writable = upper_and_work.map(|[upper, work]| UpperLayer {
+            upper,
+            work,
+            volatile: true,
+        });
+        Layers::open(lowers, writable, MountAttrFlags::empty(), None).unwrap()
     }
 
     #[test]
@@ -409,10 +423,8 @@ mod tests {
             Layers::mount_lowerdir,
             Layers::legacy_mount,
             |layers: Layers| {
-                layers.mount_lowerdir_plus().or_else(|error| match error {
-                    MountError::NoLowerdirPlus => layers.mount_lowerdir(),
-                    MountError::Other(error) => Err(error),
-                })
+                let mount = layers.mount_lowerdir_plus()?;
+                mount.map_or_else(|| layers.mount_lowerdir(), Ok)
             },
         ] {
             let view = Root::from_fd(mount(layers(&lowers, None)).unwrap());
@@ -436,6 +448,23 @@ mod tests {
             assert!(upper.join("new").is_dir());
             assert!(work.join("work/incompat/volatile").exists());
         }
+    }
+
+    #[test]
+    fn mounting_on_a_target_keeps_the_working_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let lowers = create_layers(dir.path(), &["top", "bottom"]);
+        std::fs::create_dir(dir.path().join("target")).unwrap();
+        in_unshared_thread(UnshareFlags::NEWNS, || {
+            let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
+            rustix::mount::mount_change("/", private)?;
+            rustix::process::chdir(dir.path())?;
+            let mount = layers(&lowers, None).mount_on(Path::new("target"))?;
+            assert_eq!(read(&Root::from_fd(mount), "which")?, "top");
+            assert_eq!(std::fs::read_to_string("target/bottom")?, "bottom");
+            Ok(())
+        })
+        .unwrap();
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Result};
-use orc_linux::overlay::{UpperLayer, mount_layers, mount_layers_labelled};
+use orc_linux::overlay::{UpperLayer, mount_layers_on};
 use orc_linux::root::Root;
 use rustix::fs::CWD;
 use rustix::mount::{MountAttrFlags, MoveMountFlags, move_mount};
@@ -51,22 +51,15 @@ pub(super) fn mount(rootfs: &Rootfs, mount_point: &Path, label: Option<&str>) ->
         work: &rootfs.work,
         volatile: rootfs.volatile,
     };
-    let mount = mount_layers_labelled(
-        &rootfs.lowers,
-        Some(writable),
-        MountAttrFlags::empty(),
-        label,
-    )?;
-    attach(&mount, mount_point)?;
-    Ok(mount)
+    let (lowers, attributes) = (&rootfs.lowers, MountAttrFlags::empty());
+    mount_layers_on(mount_point, lowers, Some(writable), attributes, label)
 }
 
 /// Mounts the layers read-only on `mount_point` and returns the mount's root. Requires at least two layers; a
 /// single layer needs no overlay.
 pub(super) fn mount_readonly(lowers: &[PathBuf], mount_point: &Path) -> Result<OwnedFd> {
-    let mount = mount_layers(lowers, None, MountAttrFlags::MOUNT_ATTR_RDONLY)?;
-    attach(&mount, mount_point)?;
-    Ok(mount)
+    let attributes = MountAttrFlags::MOUNT_ATTR_RDONLY;
+    mount_layers_on(mount_point, lowers, None, attributes, None)
 }
 
 /// Covers each directory with an ID-mapped mount of itself, in this mount namespace. This lets all containers
