@@ -66,7 +66,7 @@ needs-test-long: NEEDS += commit:HEAD
 needs-check: NEEDS += cc clippy node rustfmt venv
 needs-unit: NEEDS += cc clippy
 needs-deny: NEEDS += cargo-deny
-needs-fuzz: NEEDS += nightly cargo-fuzz
+needs-fuzz: NEEDS += cargo-fuzz
 needs-firewalld: NEEDS += service:firewalld
 needs-balancer: NEEDS += service:haproxy service:keepalived
 needs-guides needs-upgrade: NEEDS += service:/usr/sbin/sshd
@@ -368,7 +368,7 @@ fuzz: needs-fuzz ## Fuzzes the parsers that contributing/fuzzing.md lists
 			[ ! -d $$seed ] || seeds="$$seeds $$seed"; \
 		done; \
 		[ $$target != dockerfile ] || seeds="$$seeds $(DOCKERFILES)"; \
-		$(CARGO) +nightly fuzz run --sanitizer none --target-dir target/fuzz $$target \
+		$(CARGO) fuzz run --sanitizer none --target-dir target/fuzz $$target \
 			target/fuzz/corpus/$$target $$seeds -- -max_total_time=$(FUZZ_SECONDS) -rss_limit_mb=2048 \
 			-artifact_prefix=target/fuzz/artifacts/$$target/ -print_final_stats=1 || exit 1; \
 	done

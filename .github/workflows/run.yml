@@ -35,7 +35,7 @@ jobs:
       - if: inputs.stage == 'deny'
         run: cargo install --locked cargo-deny
       - if: inputs.stage == 'fuzz'
-        run: rustup toolchain install nightly --profile minimal && cargo install --locked cargo-fuzz
+        run: cargo install --locked cargo-fuzz
       - run: .ci/run "$GOAL"
         env:
           GOAL: ${{ inputs.target }}

@@ -19,7 +19,6 @@ for requirement; do
     root) [ "$(id -u)" = 0 ] || needs root ;;
     rust) "$cargo" --version || needs "Rust, with $cargo in PATH" ;;
     clippy | rustfmt) "$cargo" "${name#rust}" --version || needs "$name: run \`rustup component add $name\`" ;;
-    nightly) rustup run nightly rustc --version || needs "nightly Rust: run \`rustup toolchain install nightly\`" ;;
     cargo-*) "$cargo" "${name#cargo-}" --version || needs "$name: run \`cargo install --locked $name\`" ;;
     node) [ "$(node --print 'parseInt(process.versions.node)')" -ge 26 ] || needs "Node.js 26 or newer, with npm" ;;
     venv) python3 -c 'import ensurepip' || needs "Python 3 with venv and pip" ;;
