@@ -7,7 +7,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use orc_base::{Error, Result, Time};
+use orc_base::{Error, Result, Time, os};
 use orc_compose::model::Project;
 use orc_compose::model::service::{Service, ServiceVolume};
 use orc_compose::record::data::{DataMount, DataSource};
@@ -322,27 +322,32 @@ impl<'a> Planner<'a> {
             .iter()
             .find(|found| found.title() == *relative)
             .and_then(Item::source);
-        let source =
-            match located.filter(|source| source.volume_name().is_some() || *source == on_disk) {
-                Some(source) => source,
-                None if self.is_local
-                    || is_in_checkout(self.request.directory) && !is_in_checkout(&path.path) =>
-                {
-                    on_disk
-                }
-                // `up` sends the client's copy.
-                None if is_file && !is_database(&path.path) => return None,
-                None => Source::Volume {
-                    name: path.volume.clone(),
-                    subpath: path
-                        .path
-                        .file_name()
-                        .filter(|_| is_file)
-                        .unwrap_or_default()
-                        .to_string_lossy()
-                        .into_owned(),
-                },
-            };
+        // A daemon on this machine finds the temporary directory and its parents, in which no data can stay.
+        let is_temporary = self.request.needs_volumes
+            && path.path
+                == os::daemon_path(ProjectDirectory(self.request.directory).path(relative));
+        let is_usable =
+            |source: &Source| source.volume_name().is_some() || *source == on_disk && !is_temporary;
+        let source = match located.filter(is_usable) {
+            Some(source) => source,
+            None if self.is_local
+                || is_in_checkout(self.request.directory) && !is_in_checkout(&path.path) =>
+            {
+                on_disk
+            }
+            // `up` sends the client's copy.
+            None if is_file && !is_database(&path.path) => return None,
+            None => Source::Volume {
+                name: path.volume.clone(),
+                subpath: path
+                    .path
+                    .file_name()
+                    .filter(|_| is_file)
+                    .unwrap_or_default()
+                    .to_string_lossy()
+                    .into_owned(),
+            },
+        };
         // Without the backup's release, a cluster's tasks would return the directory to their own version.
         let sent = sent
             .iter()
