@@ -275,6 +275,7 @@ transcripts! {
     images: host, cluster;
     remote_files: cluster;
     sent_directories: cluster;
+    sent_code: cluster;
     partitioned_writer: cluster;
     rebuild: host;
     old_code: host, cluster;

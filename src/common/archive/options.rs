@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs::Metadata;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
+use orc_host::volume::project_files::{CODE_XATTR, UNSEALED};
 
 /// Limit on the total file size of one [`Source`].
 const MAX_BYTES: u64 = 8 << 30;
@@ -41,9 +42,17 @@ pub struct Source {
     pub as_root: bool,
     /// The archive becomes an image layer, in which `.wh.` names would be whiteouts.
     pub is_layer: bool,
+    /// The relative paths of the regular files that are marked as code.
+    pub code: BTreeSet<PathBuf>,
 }
 
 impl Source {
+    /// The extended attribute to add to the file at `path`.
+    pub(crate) fn mark(&self, path: &Path) -> Option<(Vec<u8>, Vec<u8>)> {
+        let mark = || (CODE_XATTR.to_vec(), UNSEALED.to_vec());
+        self.code.contains(path).then(mark)
+    }
+
     /// Validates the entry `name`. `bytes` is the total file size so far, including that entry.
     pub(crate) fn check(&self, name: &[u8], bytes: u64) -> Result<()> {
         if self.is_layer && name.starts_with(b".wh.") {

@@ -1,9 +1,10 @@
 //! Packs a file or directory of a Compose project, and computes a fingerprint of its content.
 
+use std::fs::File;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use orc_base::{Error, Result, Time};
+use orc_base::{Error, Result, Time, os};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::PathKind;
 use orc_notation::digest::Hasher;
@@ -14,13 +15,32 @@ pub use crate::options::Source;
 /// A tree of only directories counts as empty, up to this many.
 const MAX_EMPTY_DIRECTORIES: usize = 256;
 const FINGERPRINT_DIGITS: usize = 32;
+const CODE_DIGITS: usize = 16;
 
 impl Source {
-    /// A digest of names, contents, modes, owners and links, but not of times. Blocks.
+    /// A digest of names, contents, modes, owners and links, but not of times. If there is code, its
+    /// [`code_version`](orc_host::volume::project_files::code_version) follows. Blocks.
     pub fn fingerprint(&self) -> Result<String> {
         let mut hasher = Hasher::sha256();
         implementation::pack_project(self, Path::new("."), Some(Time::from_secs(0)), &mut hasher)?;
-        Ok(hasher.finish().hex()[..FINGERPRINT_DIGITS].to_owned())
+        let whole = hasher.finish().hex()[..FINGERPRINT_DIGITS].to_owned();
+        if self.code.is_empty() {
+            return Ok(whole);
+        }
+        Ok(format!("{whole}-{}", self.code_version()?))
+    }
+
+    /// Covers what Git does: names, contents and whether a file is executable.
+    fn code_version(&self) -> Result<String> {
+        let mut hasher = Hasher::sha256();
+        for path in &self.code {
+            let mut file = File::open(self.path.join(path))?;
+            let metadata = file.metadata()?;
+            let (name, executable) = (os::to_slash(path), os::mode(&metadata) & 0o100);
+            hasher.update(format!("{name}\0{executable} {}\0", metadata.len()).as_bytes());
+            std::io::copy(&mut file, &mut hasher)?;
+        }
+        Ok(hasher.finish().hex()[..CODE_DIGITS].to_owned())
     }
 
     /// A tar archive in which the directory is named `root`.

@@ -67,6 +67,7 @@ fn both_pack_ordinary_files_to_the_same_bytes() {
         let source = Source {
             path: tree.path().join(path).components().collect(),
             hidden: [hidden.into()].into(),
+            code: ["a/b/run.sh".into()].into(),
             ..Source::default()
         };
         packed!(pack_project(

@@ -27,12 +27,15 @@ pub struct Stat {
     /// It is a writable directory whose changes may replace a copy that nothing has written to. Set only if it is sent.
     #[serde(default)]
     pub is_replaceable: bool,
+    /// It is replaceable, and Git tracks files in it.
+    #[serde(default)]
+    pub has_code: bool,
     /// It is a Windows path, which only a daemon in WSL on the same machine has.
     #[serde(default)]
     pub is_on_windows: bool,
     /// The device and inode, unless the client is remote.
     pub id: Option<(u64, u64)>,
-    /// Of the content of a small writable directory on a remote client.
+    /// Of the content of a small writable directory on a remote client, without its code.
     pub digest: Option<String>,
 }
 
@@ -46,6 +49,7 @@ impl Default for Stat {
             owner: (0, 0),
             has_visible_files: false,
             is_replaceable: false,
+            has_code: false,
             is_on_windows: false,
             id: None,
             digest: None,

@@ -101,7 +101,7 @@ fn cloned_paths(own: &Project) -> BTreeSet<String> {
 }
 
 /// Git tracks no directory without a file.
-fn is_placeholder(name: &str) -> bool {
+pub(crate) fn is_placeholder(name: &str) -> bool {
     matches!(
         name.rsplit('/').next(),
         Some(".gitkeep" | ".gitignore" | ".keep")

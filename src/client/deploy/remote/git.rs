@@ -34,7 +34,7 @@ const SEARCH_DEPTH: &str = "--depth=500";
 const MAX_OUTPUT_BYTES: u64 = 32 << 20;
 const MAX_ERROR_CHARS: usize = 500;
 /// Variables that would point git at another repository, if this process was itself started by git.
-const REPOSITORY_VARIABLES: [&str; 7] = [
+pub(crate) const REPOSITORY_VARIABLES: [&str; 7] = [
     "GIT_DIR",
     "GIT_WORK_TREE",
     "GIT_INDEX_FILE",

@@ -14,9 +14,9 @@ use orc_compose::record::{FileRevision, backup, secrets};
 use orc_host::container::MAX_GIVEN_FILE;
 use orc_host::volume::project_files::PathKind;
 
-use crate::submit::digests;
+use crate::submit::{digests, tracked};
 
-/// Every `up` reads a writable directory that is not data yet. A Git source has the same limits.
+/// Every `up` reads a writable directory that has code or is not data yet. A Git source has the same limits.
 const MAX_REPLACEABLE_ENTRIES: usize = 100_000;
 const MAX_REPLACEABLE_BYTES: u64 = 1 << 30;
 
@@ -171,11 +171,17 @@ impl Checkout {
             is_layer,
         } = tree.clone();
         let path = self.own_path(&path)?;
+        let mut code = BTreeSet::new();
+        if !is_layer && self.data.contains(&path) {
+            code = tracked::code(&path);
+            code.retain(|file| !hidden.iter().any(|hidden| file.starts_with(hidden)));
+        }
         Ok(Source {
             path: os::canonicalize(&path).unwrap_or(path),
             hidden,
             as_root,
             is_layer,
+            code,
         })
     }
 
@@ -214,11 +220,6 @@ impl Checkout {
             stat.real_path = os::canonicalize(path).ok().map(os::daemon_path);
             // Hosts made from one disk image have the same device and inode numbers.
             stat.id = os::file_id(&metadata).filter(|_| !self.is_remote);
-            stat.digest = self
-                .data
-                .contains(path)
-                .then(|| digests::read(path, &[])?.digest)
-                .flatten();
             // Git keeps an empty directory only through a file such as `.gitkeep`.
             stat.has_visible_files = path.read_dir().map_or(true, |entries| {
                 entries
@@ -229,6 +230,14 @@ impl Checkout {
                 && stat.has_visible_files
                 && matches!(stat.kind, Ok(PathKind::Directory))
                 && may_be_code(path).unwrap_or(false);
+            let code = stat.is_replaceable.then(|| tracked::code(path));
+            let code = Vec::from_iter(code.iter().flatten().map(|file| path.join(file)));
+            stat.has_code = !code.is_empty();
+            stat.digest = self
+                .data
+                .contains(path)
+                .then(|| digests::read(path, &code)?.digest)
+                .flatten();
         }
         stat
     }

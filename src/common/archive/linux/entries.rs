@@ -55,6 +55,8 @@ pub struct ArchiveBuilder<'o> {
     /// For a copy that a later pass corrects.
     pad_shrunk_files: bool,
     keeps_xattr: XattrFilter,
+    /// An extended attribute that the next regular files get.
+    pub(super) added_xattr: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl<'o> ArchiveBuilder<'o> {
@@ -71,6 +73,7 @@ impl<'o> ArchiveBuilder<'o> {
             exact: false,
             pad_shrunk_files: false,
             keeps_xattr: is_allowed_xattr,
+            added_xattr: None,
         }
     }
 
@@ -255,7 +258,8 @@ impl<'o> ArchiveBuilder<'o> {
             let header = self.header(name, EntryKind::HardLink(first), stat);
             return self.write_header(&header);
         }
-        let xattrs = self.xattrs(file.as_fd())?;
+        let mut xattrs = self.xattrs(file.as_fd())?;
+        xattrs.extend(self.added_xattr.clone());
         let size = u64::try_from(stat.st_size).unwrap_or(0);
         self.stats.file_bytes = self.stats.file_bytes.saturating_add(size);
         // The size alone does not show how much data a file has (as in `/proc`), so the block count decides

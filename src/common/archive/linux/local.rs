@@ -8,10 +8,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use orc_base::{Context, Result, Time, os};
+use orc_host::volume::project_files::CODE_XATTR;
 use orc_linux::root::Root;
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::limits::Limits;
+use crate::linux::attributes::is_allowed_xattr;
 use crate::linux::entries::ArchiveBuilder;
 use crate::linux::unpack::{ExtractOptions, Unpacker};
 use crate::linux::walk::{self, Visitor, WalkAction, WalkEntry};
@@ -68,6 +70,8 @@ pub(crate) fn pack_project(
     if source.as_root {
         builder = builder.owned_by((0, 0));
     }
+    // A file that came back from a server still has its mark.
+    builder.keep_xattrs(|name| is_allowed_xattr(name) && name != CODE_XATTR);
     let mut packer = Packer {
         builder,
         root,
@@ -127,6 +131,7 @@ impl Visitor for Packer<'_, '_> {
             self.file_bytes += entry.stat.st_size.cast_unsigned();
         }
         self.source.check(entry.name.to_bytes(), self.file_bytes)?;
+        self.builder.added_xattr = self.source.mark(entry.path);
         self.builder.add(entry, &self.root.join(entry.path))?;
         Ok(WalkAction::Enter)
     }

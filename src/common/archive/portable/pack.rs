@@ -97,6 +97,7 @@ pub(crate) fn pack_project(
         source
             .check(name.as_encoded_bytes(), bytes)
             .context(|| relative.display().to_string())?;
+        packer.added_xattr = source.mark(relative);
         packer
             .add(path, metadata, &root.join(relative))
             .map(|()| true)
@@ -173,6 +174,8 @@ struct Packer<'o> {
     /// The upper bound on modification times.
     clamp: Option<Time>,
     buffer: Vec<u8>,
+    /// An extended attribute that the next regular files get.
+    added_xattr: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl<'o> Packer<'o> {
@@ -182,6 +185,7 @@ impl<'o> Packer<'o> {
             owner,
             clamp,
             buffer: vec![0; CHUNK_BYTES],
+            added_xattr: None,
         }
     }
 
@@ -224,7 +228,7 @@ impl<'o> Packer<'o> {
             gid,
             mtime: self.clamp.map_or(mtime, |clamp| mtime.min(clamp.secs())),
             nanos: 0,
-            xattrs: Vec::new(),
+            xattrs: Vec::from_iter(self.added_xattr.clone().filter(|_| metadata.is_file())),
         })?;
         let Some(mut file) = file.map(|file| file.take(metadata.len())) else {
             return Ok(());

@@ -33,6 +33,15 @@ pub const REBOUND_LABEL: &str = "orc.dev/rebound";
 pub const SENT_LABEL: &str = "orc.dev/sent";
 /// Volume mount label: the [`SentDirectory::version`] that a cluster's service was deployed with.
 pub const SENT_VERSION_LABEL: &str = "orc.dev/sent-version";
+/// Extended attribute of the files in a sent directory that are code, which follow the client beside the server's data.
+pub const CODE_XATTR: &[u8] = b"user.orc.code";
+/// Its value in a client's archive. The node replaces that by a digest of the file.
+pub const UNSEALED: &[u8] = b"1";
+
+/// The part of a sent directory's version that covers its code, if it has any.
+pub fn code_version(version: &str) -> Option<&str> {
+    version.split_once('-').map(|(_, code)| code)
+}
 
 /// The fingerprint and the path in a volume's [`FILE_LABEL`].
 pub fn replaced_file(labels: &BTreeMap<String, String>) -> Option<(&str, &str)> {
@@ -117,12 +126,12 @@ pub struct SentDirectory {
     pub label: String,
 }
 
-/// Gives a volume another version of its directory. Fails if it [is data](SentDirectory::is_data).
+/// Gives a volume another version of its directory. If it [is data](SentDirectory::is_data), it gets only the code.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryUpdate {
     /// The volume that has that version.
     pub from: String,
-    /// The volume that gets a copy of the current one, unless it exists.
+    /// The volume that has the current one. Unless it exists, it gets a copy of a directory that is not data.
     pub keep_as: String,
 }
 

@@ -1,10 +1,12 @@
 //! Keeps the volume of a writable project directory at the version that a client sent, until something writes to it.
+//! From then on it does so only for the code in it: see [`merge`].
 //!
 //! An update replaces the files that differ, in place, so the volume keeps its backups and standby copies. It loses no
 //! write: the containers that can write are frozen from the last comparison to the last rename. The volume's label first
 //! names complete copies of both versions, by which the next update tells the state after a crash from a write.
 
 mod listing;
+mod merge;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -18,12 +20,14 @@ use orc_base::{Context, Error, Result};
 use orc_host::container::{ContainerSpec, Mount};
 use orc_host::volume::project_files::{
     BIND_VOLUME, DirectoryUpdate, FILE_VOLUME, SENT_LABEL, SENT_VERSION_LABEL, SentDirectory,
+    code_version,
 };
 use orc_host::volume::{Volume, VolumeSpec};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::listing::{Listing, Size};
+use self::merge::Merge;
 use crate::core::{Core, blocking};
 use crate::volume::freeze::Freeze;
 use crate::volume::replica::Replica;
@@ -31,6 +35,7 @@ use crate::volume::{copy, snapshot};
 
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(60);
 const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
+const WRITTEN: &str = "a service is writing to it, so run the command again or stop the service";
 
 /// Held during an update.
 static UPDATING: Mutex<()> = Mutex::new(());
@@ -80,9 +85,10 @@ fn read(directory: &Path, limit: Size) -> Result<Listing> {
     Listing::new(directory, limit)?.read(directory)
 }
 
-/// The labels for a new volume, whose data is in `directory`.
-pub(super) fn labels(directory: &Path, version: &str) -> Result<BTreeMap<String, String>> {
-    let listing = read(directory, Size::MAX)?;
+/// Prepares the data of a new volume in `directory`, and returns its labels.
+pub(super) fn receive(directory: &Path, version: &str) -> Result<BTreeMap<String, String>> {
+    let mut listing = read(directory, Size::MAX)?;
+    listing.seal_code(directory)?;
     let sent = Sent {
         first: version.into(),
         version: version.into(),
@@ -91,6 +97,22 @@ pub(super) fn labels(directory: &Path, version: &str) -> Result<BTreeMap<String,
         mix_of: BTreeSet::new(),
     };
     sent.labels()
+}
+
+/// The volume that has a version of the volume `name`.
+fn version_name(name: &str, version: &str) -> String {
+    format!("{}.{version}", name.replacen(BIND_VOLUME, FILE_VOLUME, 1))
+}
+
+/// Copies a new volume that has code, because its first version cannot be taken from it after a write. Blocks.
+pub(super) fn keep_first(core: &Core, name: &str) -> Result<()> {
+    let volume = core.volumes.get(name)?;
+    match Sent::of(&volume).filter(|_| name.contains(BIND_VOLUME)) {
+        Some(sent) if code_version(&sent.version).is_some() => {
+            keep(core, &volume, &sent, &version_name(name, &sent.version))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// See [`orc_host::volume::project_files::ProjectFiles::sent_directory`]. In case of doubt, it is data.
@@ -138,10 +160,9 @@ pub(crate) async fn follow_task(core: &Arc<Core>, spec: &ContainerSpec) {
             && let Some(sent) = Sent::of(&volume)
             && (sent.version != *version || !sent.mix_of.is_empty())
         {
-            let prefix = name.replacen(BIND_VOLUME, FILE_VOLUME, 1);
             let request = DirectoryUpdate {
-                from: format!("{prefix}.{version}"),
-                keep_as: format!("{prefix}.{}", sent.version),
+                from: version_name(name, version),
+                keep_as: version_name(name, &sent.version),
             };
             let (core, service) = (core.clone(), spec.labels.get(SERVICE_LABEL).cloned());
             let updated = blocking(move || {
@@ -178,6 +199,34 @@ pub(crate) async fn await_update(spec: &ContainerSpec) -> Result<()> {
     Ok(())
 }
 
+enum Change {
+    /// With what the directory has.
+    Whole(Listing),
+    Code(Merge),
+}
+
+/// `deployed` names the volume that has the version `old`, if the node has that.
+fn plan(
+    core: &Core,
+    directory: &Path,
+    old: &Sent,
+    deployed: &str,
+    new: &Listing,
+) -> Result<Change> {
+    let unwritten = old.compare(core, directory).and_then(|current| {
+        current.check_closed(directory, new)?;
+        Ok(Change::Whole(current))
+    });
+    if unwritten.is_ok() || new.code().next().is_none() {
+        return unwritten.context(|| WRITTEN);
+    }
+    // After an interrupted update, a missing file may be its work.
+    let base = core.volumes.get(deployed).ok();
+    let base = base.filter(|_| old.mix_of.is_empty());
+    let base = base.map(|base| read(base.mountpoint.as_ref(), Size::MAX));
+    Merge::plan(directory, base.transpose()?.as_ref(), new).map(Change::Code)
+}
+
 /// Blocks.
 pub(super) fn update(core: &Core, name: &str, request: &DirectoryUpdate) -> Result<()> {
     let _updating = UPDATING.lock();
@@ -191,15 +240,14 @@ pub(super) fn update(core: &Core, name: &str, request: &DirectoryUpdate) -> Resu
         return Ok(());
     }
     let directory = Path::new(&volume.mountpoint).canonicalize()?;
-    let written = || "it has become data during the deployment, so run the command again";
-    let current = old.compare(core, &directory).context(written)?;
+    let (staged, wanted) = stage(core, &source, &new)?;
+    let change = plan(core, &directory, &old, &request.keep_as, &wanted)?;
     let mut pending = old.clone();
-    if old.mix_of.is_empty() {
+    if old.mix_of.is_empty() && matches!(change, Change::Whole(_)) {
         keep(core, &volume, &old, &request.keep_as)?;
         pending.mix_of.insert(request.keep_as.clone());
     }
     pending.mix_of.insert(request.from.clone());
-    let (staged, wanted) = stage(core, &source, &new)?;
     let disk = File::open(&directory)?;
     rustix::fs::syncfs(&disk)?;
     let save = |sent: &Sent| core.volumes.local.add_labels(name, sent.labels()?);
@@ -209,11 +257,18 @@ pub(super) fn update(core: &Core, name: &str, request: &DirectoryUpdate) -> Resu
         let writers = snapshot::users(core, std::slice::from_ref(&directory), true);
         let _guards = snapshot::lock_all(&writers)?;
         let _freeze = Freeze::begin(core, &writers, Instant::now() + FREEZE_TIMEOUT)?;
-        if let Err(error) = current.check_unchanged(&directory, &wanted) {
+        let checked = match &change {
+            Change::Whole(current) => current.check_unchanged(&directory, &wanted),
+            Change::Code(merge) => merge.check_unchanged(&directory),
+        };
+        if let Err(error) = checked {
             save(&old)?;
-            return Err(error).context(written);
+            return Err(error).context(|| WRITTEN);
         }
-        current.apply(&directory, &wanted, &staged.data())?;
+        match &change {
+            Change::Whole(current) => current.apply(&directory, &wanted, &staged.data())?,
+            Change::Code(merge) => merge.apply(&directory, &staged.data())?,
+        }
     }
     rustix::fs::syncfs(&disk)?;
     save(&Sent {

@@ -60,11 +60,16 @@ impl Engine {
         .await?;
         if !version.is_empty() {
             let (directory, version) = (replica.data(), version.to_owned());
-            spec.labels = blocking(move || sent::labels(&directory, &version)).await?;
+            spec.labels = blocking(move || sent::receive(&directory, &version)).await?;
         }
         failpoint("import", "unpacked");
         let check = move |core: &Core, volume: &Volume| check_import(core, volume, replace);
-        self.install(replica, spec, check).await
+        self.install(replica, spec, check).await?;
+        if version.is_empty() {
+            return Ok(());
+        }
+        let (core, name) = (self.core.clone(), name.to_owned());
+        blocking(move || sent::keep_first(&core, &name)).await
     }
 
     pub(super) async fn install(

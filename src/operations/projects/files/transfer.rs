@@ -34,7 +34,7 @@ pub(crate) struct Transfer {
     pub(crate) stale_mounts: std::collections::BTreeSet<String>,
     pub(super) cluster: bool,
     pub(crate) images: BTreeMap<String, Tree>,
-    /// The writable directories that are not data, so that their volumes get local changes.
+    /// The writable directories that have code or are not data, so that their volumes get local changes.
     pub(crate) directories: Vec<Tree>,
     /// The images of directories that running containers may be writing to.
     pub(super) seeds: BTreeSet<String>,

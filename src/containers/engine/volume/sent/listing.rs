@@ -8,18 +8,23 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use orc_archive::linux::attributes::set_xattr;
+use orc_archive::linux::metadata;
 use orc_archive::linux::walk::{Visitor, WalkAction, WalkEntry, walk};
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Result};
+use orc_host::volume::project_files::{CODE_XATTR, UNSEALED};
 use orc_linux::lease::is_open_for_writing;
 use orc_linux::root::Root;
-use orc_notation::digest::Hasher;
+use orc_notation::digest::{Digest, Hasher};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, RenameFlags, Stat, Uid, renameat_with};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 /// Python writes one next to the code that it imports, and rebuilds it when that changes.
-const BYTECODE_CACHE: &str = "__pycache__";
+pub(super) const BYTECODE_CACHE: &str = "__pycache__";
+/// ext4 stores a value of this length in the inode.
+const SEAL_DIGITS: usize = 32;
 
 /// Of all entries but directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -36,39 +41,72 @@ impl Size {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Entry {
+pub(super) struct Entry {
     /// With the file type.
-    mode: u32,
+    pub(super) mode: u32,
     owner: (u32, u32),
     /// A digest, or the target of a link. Empty until it is read.
-    content: Vec<u8>,
+    pub(super) content: Vec<u8>,
+    /// The value of [`CODE_XATTR`]. `None` until it is read.
+    pub(super) seal: Option<Vec<u8>>,
+}
+
+/// It covers the path, because a service's copy of a file is data.
+pub(super) fn seal(path: &Path, content: &[u8]) -> Vec<u8> {
+    let sealed = [path.as_os_str().as_bytes(), b"\0", content].concat();
+    Digest::of(&sealed).hex().as_bytes()[..SEAL_DIGITS].to_vec()
+}
+
+pub(super) fn digest(file: &mut File) -> Result<Vec<u8>> {
+    let mut hasher = Hasher::sha256();
+    std::io::copy(file, &mut hasher)?;
+    Ok(hasher.finish().hex().into())
+}
+
+/// The inode, size and change time of a file, which any write changes.
+pub(super) type Stamp = [i128; 4];
+
+pub(super) fn stamp(stat: &Stat) -> Stamp {
+    [
+        stat.st_ino.into(),
+        stat.st_size.into(),
+        stat.st_ctime.into(),
+        stat.st_ctime_nsec.into(),
+    ]
 }
 
 impl Entry {
-    fn new(stat: &Stat) -> Self {
+    pub(super) fn new(stat: &Stat) -> Self {
         Self {
             mode: stat.st_mode,
             owner: (stat.st_uid, stat.st_gid),
             content: Vec::new(),
+            seal: None,
         }
     }
 
-    fn kind(&self) -> FileType {
+    pub(super) fn kind(&self) -> FileType {
         FileType::from_raw_mode(self.mode)
     }
 
-    fn is_directory(&self) -> bool {
+    pub(super) fn is_directory(&self) -> bool {
         self.kind() == FileType::Directory
+    }
+
+    /// Whether it was sent as code, and has not been written to.
+    pub(super) fn is_code(&self, path: &Path) -> bool {
+        let found = self.seal.as_ref();
+        found.is_some_and(|found| *found == seal(path, &self.content))
     }
 }
 
 /// Parents sort before their contents. The directory itself has the empty path.
 #[derive(Default)]
 pub(super) struct Listing {
-    entries: BTreeMap<PathBuf, Entry>,
+    pub(super) entries: BTreeMap<PathBuf, Entry>,
     empty_directories: BTreeMap<PathBuf, Entry>,
-    /// The inode, size and change time of each file, which any write changes.
-    stamps: Vec<[i128; 4]>,
+    /// Of each file.
+    stamps: Vec<Stamp>,
     pub(super) size: Size,
 }
 
@@ -83,12 +121,7 @@ impl Visitor for Lister {
         if entry.kind() != FileType::Directory {
             listing.size.files += 1;
             listing.size.bytes += stat.st_size.cast_unsigned();
-            listing.stamps.push([
-                stat.st_ino.into(),
-                stat.st_size.into(),
-                stat.st_ctime.into(),
-                stat.st_ctime_nsec.into(),
-            ]);
+            listing.stamps.push(stamp(stat));
         } else if entry.path.ends_with(BYTECODE_CACHE) {
             return Ok(WalkAction::Skip);
         }
@@ -130,9 +163,9 @@ impl Listing {
         for (path, entry) in &mut self.entries {
             match entry.kind() {
                 FileType::RegularFile => {
-                    let (mut file, mut hasher) = (open_file(&root, path)?, Hasher::sha256());
-                    std::io::copy(&mut file, &mut hasher)?;
-                    entry.content = hasher.finish().hex().into();
+                    let mut file = open_file(&root, path)?;
+                    entry.content = digest(&mut file)?;
+                    entry.seal = metadata::xattr(file.as_fd(), CODE_XATTR)?;
                 }
                 FileType::Symlink => {
                     let (parent, name) = root.parent_of(path)?;
@@ -142,6 +175,34 @@ impl Listing {
             }
         }
         Ok(self)
+    }
+
+    /// A part of a directory, for [`Self::apply`].
+    pub(super) fn of(entries: BTreeMap<PathBuf, Entry>) -> Self {
+        Self {
+            entries,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn get(&self, path: &Path) -> Option<&Entry> {
+        self.entries.get(path).or(self.empty_directories.get(path))
+    }
+
+    pub(super) fn code(&self) -> impl Iterator<Item = (&PathBuf, &Entry)> {
+        self.entries.iter().filter(|(path, it)| it.is_code(path))
+    }
+
+    /// Seals the files that a client has marked as code.
+    pub(super) fn seal_code(&mut self, directory: &Path) -> Result<()> {
+        let root = Root::open(directory)?;
+        for (path, entry) in &mut self.entries {
+            if entry.seal.as_deref() == Some(UNSEALED) {
+                let value = entry.seal.insert(seal(path, &entry.content));
+                set_xattr(open_file(&root, path)?.as_fd(), CODE_XATTR, value)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn digest(&self) -> String {
@@ -202,10 +263,11 @@ impl Listing {
     /// the same file system.
     pub(super) fn apply(&self, directory: &Path, new: &Self, staged: &Path) -> Result<()> {
         let (root, staged) = (Root::open(directory)?, Root::open(staged)?);
-        let old = |path: &PathBuf| self.entries.get(path).or(self.empty_directories.get(path));
-        let wanted = |path: &PathBuf| new.entries.get(path).or(new.empty_directories.get(path));
         for (path, entry) in self.entries.iter().rev() {
-            if wanted(path).is_none_or(|new| new.is_directory() && !entry.is_directory()) {
+            if new
+                .get(path)
+                .is_none_or(|new| new.is_directory() && !entry.is_directory())
+            {
                 let ((parent, name), mut flags) = (root.parent_of(path)?, AtFlags::empty());
                 flags.set(AtFlags::REMOVEDIR, entry.is_directory());
                 match rustix::fs::unlinkat(parent, name, flags) {
@@ -216,7 +278,7 @@ impl Listing {
             }
         }
         for (path, entry) in new.entries.iter().chain(&new.empty_directories) {
-            let old = old(path);
+            let old = self.get(path);
             let has_directory = old.is_some_and(Entry::is_directory);
             if old == Some(entry) || has_directory && !new.entries.contains_key(path) {
                 continue;

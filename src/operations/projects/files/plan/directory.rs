@@ -1,14 +1,17 @@
 //! Decides whether the volume of a writable directory gets the client's changes.
 //!
-//! A sent directory is data once something on the server has written to it. Until then, each version arrives in a volume
-//! of its own, from which the node updates the one that services mount, and which a rollback returns to.
+//! A sent directory is data once something on the server has written to it, except for its code: the files that Git
+//! tracks. Each version arrives in a volume of its own, from which the node updates the one that services mount, and which a
+//! rollback returns to.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use orc_base::{Kind, Result};
 use orc_host::container::Mount;
-use orc_host::volume::project_files::{DirectoryUpdate, SENT_VERSION_LABEL, SentDirectory};
+use orc_host::volume::project_files::{
+    DirectoryUpdate, SENT_VERSION_LABEL, SentDirectory, code_version,
+};
 
 use crate::files::plan::Planner;
 use crate::files::transfer::Placement;
@@ -24,6 +27,7 @@ impl Planner<'_> {
         let (project, tree) = (self.project, self.source(root));
         let is_replaceable =
             !self.up.rollback && !self.up.is_restore && project.paths.stat(root).is_replaceable;
+        let has_code = is_replaceable && project.paths.stat(root).has_code;
         if planned.seed.is_some() {
             if !is_replaceable {
                 return Ok(None);
@@ -46,7 +50,8 @@ impl Planner<'_> {
         let mut mounted = self.recorded.iter().filter(|_| !self.up.is_restore);
         let recorded =
             mounted.find_map(|(path, version)| path.starts_with(root).then_some(version));
-        let local = (is_replaceable && !sent.is_data).then(|| project.paths.fingerprint(&tree));
+        let local =
+            (has_code || is_replaceable && !sent.is_data).then(|| project.paths.fingerprint(&tree));
         let Some(wanted) = recorded.cloned().or(local.and_then(Result::ok)) else {
             sent.is_data |= !self.up.rollback;
             return Ok(Some(sent));
@@ -62,7 +67,9 @@ impl Planner<'_> {
             sent.is_data = compared.is_none_or(|compared| compared.is_data);
             let from = names::versioned_volume(project, root, &wanted);
             let has_copy = inspect(&from, false).await?.is_some();
-            if !sent.is_data && (has_copy || recorded.is_none()) {
+            let has_new_code =
+                code_version(&wanted).is_some_and(|new| Some(new) != code_version(&sent.version));
+            if (!sent.is_data || has_new_code) && (has_copy || recorded.is_none()) {
                 planned.attach.update = Some(DirectoryUpdate {
                     from,
                     keep_as: names::versioned_volume(project, root, &sent.version),
@@ -71,7 +78,7 @@ impl Planner<'_> {
                 planned.version.clone_from(&wanted);
                 sent.version = wanted;
             } else if recorded.is_some() {
-                let reason = if sent.is_data {
+                let reason = if sent.is_data && !has_new_code {
                     "it has been written to"
                 } else {
                     "its node no longer has that version"
@@ -82,7 +89,7 @@ impl Planner<'_> {
                 ));
             }
         }
-        if !sent.is_data {
+        if !sent.is_data || has_code {
             self.transfer.directories.push(tree);
         }
         Ok(Some(sent))

@@ -10,7 +10,7 @@ use orc_host::swarm::NodeState;
 use orc_host::swarm::volumes::{PER_NODE, local_volume};
 use orc_host::volume::Volume;
 use orc_host::volume::project_files::{
-    DIRECTORY_LABEL, PathKind, REBOUND_LABEL, SEED_LABEL, mounted_image,
+    DIRECTORY_LABEL, PathKind, REBOUND_LABEL, SEED_LABEL, code_version, mounted_image,
 };
 
 use crate::files::mounts::{self, MountSource, Replacement};
@@ -155,9 +155,22 @@ impl Planner<'_> {
             } else {
                 " and very large"
             };
-            self.world.job.warn_once(format!(
-                "{} is writable{reason}, so its data stays in volume {} and later local changes are not sent: if services only read it, add `:ro` and deploy once with `--allow-empty-volumes`",
-                with_location(project, root), planned.name), &stat.digest.unwrap_or_default());
+            let (shown, volume) = (with_location(project, root), &planned.name);
+            let text = if sent
+                .as_ref()
+                .is_some_and(|sent| code_version(&sent.version).is_some())
+            {
+                format!(
+                    "{shown} has data in volume {volume}, so local changes are sent only for the files that Git tracks"
+                )
+            } else {
+                format!(
+                    "{shown} is writable{reason}, so its data stays in volume {volume} and later local changes are not sent: if services only read it, add `:ro` and deploy once with `--allow-empty-volumes`"
+                )
+            };
+            self.world
+                .job
+                .warn_once(text, &stat.digest.unwrap_or_default());
         } else if server.nodes.len() > 1 && planned.attach.path.is_some() {
             self.world.warn_once(format!(
                 "{} is writable, so its services stay on node {}",
