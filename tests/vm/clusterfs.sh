@@ -41,7 +41,8 @@ project 'orc up -d'
 for service in a b; do project "orc compose exec -T $service sh -c 'echo $service | tee -a /ceph/log >>/gluster/log'"; done
 expect $'ceph\nfuse.glusterfs' vm root "orc exec shop-a-1 awk '\$2 ~ /^.(ceph|gluster)/ { print \$3 }' /proc/mounts | sort"
 eventually vm root 'orc exec shop-a-1 grep b /gluster/log'
-expect $'a\nb\na\nb' vm root 'orc exec shop-a-1 cat /ceph/log /gluster/log'
+# Not BusyBox's cat: on Linux 6.1, sendfile(2) from CephFS to a pipe repeats what another client has appended.
+expect $'a\nb\na\nb' vm root 'orc exec shop-a-1 grep -h . /ceph/log /gluster/log'
 
 step "the FUSE processes outlive the daemon"
 expect orc-containers.service vm root 'ps -o unit= -C glusterfs | sort -u'
@@ -57,7 +58,7 @@ project 'orc down'
 expect '' vm root "sed -nE '/ (ceph|fuse.glusterfs) /p' /proc/mounts"
 eventually vm root '! pgrep -x glusterfs'
 project 'orc down -v && orc up -d a'
-expect $'a\nb\na\nb\nc' vm root 'orc exec shop-a-1 cat /ceph/log /gluster/log'
+expect $'a\nb\na\nb\nc' vm root 'orc exec shop-a-1 grep -h . /ceph/log /gluster/log'
 project 'orc down'
 
 step "a wrong key, an unknown volume and a missing helper are errors"
