@@ -5,7 +5,7 @@ mod dry_run;
 pub mod gather;
 mod needs;
 pub(crate) mod screen;
-mod tracked;
+pub(crate) mod tracked;
 
 use std::collections::BTreeSet;
 

@@ -42,7 +42,7 @@ pub struct Source {
     pub as_root: bool,
     /// The archive becomes an image layer, in which `.wh.` names would be whiteouts.
     pub is_layer: bool,
-    /// The relative paths of the regular files that are marked as code.
+    /// The relative paths of the files and links that are marked as code.
     pub code: BTreeSet<PathBuf>,
 }
 

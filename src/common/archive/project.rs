@@ -30,13 +30,18 @@ impl Source {
         Ok(format!("{whole}-{}", self.code_version()?))
     }
 
-    /// Covers what Git does: names, contents and whether a file is executable.
+    /// Covers what Git does: names, contents, links and whether a file is executable.
     fn code_version(&self) -> Result<String> {
         let mut hasher = Hasher::sha256();
         for path in &self.code {
-            let mut file = File::open(self.path.join(path))?;
+            let (name, path) = (os::to_slash(path), self.path.join(path));
+            if let Ok(target) = path.read_link() {
+                hasher.update(format!("{name}\0link {}\0", os::to_slash(target)).as_bytes());
+                continue;
+            }
+            let mut file = File::open(path)?;
             let metadata = file.metadata()?;
-            let (name, executable) = (os::to_slash(path), os::mode(&metadata) & 0o100);
+            let executable = os::mode(&metadata) & 0o100;
             hasher.update(format!("{name}\0{executable} {}\0", metadata.len()).as_bytes());
             std::io::copy(&mut file, &mut hasher)?;
         }

@@ -67,7 +67,7 @@ fn both_pack_ordinary_files_to_the_same_bytes() {
         let source = Source {
             path: tree.path().join(path).components().collect(),
             hidden: [hidden.into()].into(),
-            code: ["a/b/run.sh".into()].into(),
+            code: ["a/b/run.sh".into(), "a/relative".into()].into(),
             ..Source::default()
         };
         packed!(pack_project(
@@ -75,6 +75,7 @@ fn both_pack_ordinary_files_to_the_same_bytes() {
             Path::new("."),
             Some(orc_base::Time::EPOCH)
         ));
+        packed!(pack_project(&source, Path::new("."), None));
     }
 }
 

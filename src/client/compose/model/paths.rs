@@ -30,6 +30,9 @@ pub struct Stat {
     /// It is replaceable, and Git tracks files in it.
     #[serde(default)]
     pub has_code: bool,
+    /// Why Git cannot tell that, for a writable directory with visible files that is sent.
+    #[serde(default)]
+    pub git_error: Option<String>,
     /// It is a Windows path, which only a daemon in WSL on the same machine has.
     #[serde(default)]
     pub is_on_windows: bool,
@@ -50,6 +53,7 @@ impl Default for Stat {
             has_visible_files: false,
             is_replaceable: false,
             has_code: false,
+            git_error: None,
             is_on_windows: false,
             id: None,
             digest: None,

@@ -22,6 +22,7 @@ use crate::backup::directory::ProjectDirectory;
 use crate::backup::session::Session;
 use crate::context::ProjectContext;
 use crate::protection::settings;
+use crate::submit::tracked::is_placeholder;
 use crate::worktree::settings::is_shared;
 
 /// Lists the bind sources that clones have filled, which are therefore data.
@@ -98,14 +99,6 @@ fn cloned_paths(own: &Project) -> BTreeSet<String> {
         .lines()
         .map(str::to_owned)
         .collect()
-}
-
-/// Git tracks no directory without a file.
-pub(crate) fn is_placeholder(name: &str) -> bool {
-    matches!(
-        name.rsplit('/').next(),
-        Some(".gitkeep" | ".gitignore" | ".keep")
-    )
 }
 
 /// Whether `path` is a directory that has only what Git needs to check it out. False in case of doubt.

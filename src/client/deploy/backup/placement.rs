@@ -349,9 +349,12 @@ impl<'a> Planner<'a> {
             },
         };
         // Without the backup's release, a cluster's tasks would return the directory to their own version.
+        // A new project directory lacks the code, so it must not replace that of a volume that stands for it.
+        let is_incomplete = !self.request.needs_volumes
+            && os::daemon_path(self.request.directory).starts_with(&path.path);
         let sent = sent
             .iter()
-            .filter(|_| self.request.starts && self.request.only.is_empty());
+            .filter(|_| self.request.starts && self.request.only.is_empty() && !is_incomplete);
         // A read-only parent directory is restored first, and may have filled it.
         Some(Destination {
             replace: self.request.force || source.volume_name().is_none(),

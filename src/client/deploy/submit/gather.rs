@@ -14,9 +14,10 @@ use orc_compose::record::{FileRevision, backup, secrets};
 use orc_host::container::MAX_GIVEN_FILE;
 use orc_host::volume::project_files::PathKind;
 
-use crate::submit::{digests, tracked};
+use crate::submit::digests;
+use crate::submit::tracked;
 
-/// Every `up` reads a writable directory that has code or is not data yet. A Git source has the same limits.
+/// Every `up` reads a writable directory that is not data yet. A Git source has the same limits.
 const MAX_REPLACEABLE_ENTRIES: usize = 100_000;
 const MAX_REPLACEABLE_BYTES: u64 = 1 << 30;
 
@@ -173,7 +174,7 @@ impl Checkout {
         let path = self.own_path(&path)?;
         let mut code = BTreeSet::new();
         if !is_layer && self.data.contains(&path) {
-            code = tracked::code(&path);
+            code = tracked::code(&path).unwrap_or_default();
             code.retain(|file| !hidden.iter().any(|hidden| file.starts_with(hidden)));
         }
         Ok(Source {
@@ -226,13 +227,18 @@ impl Checkout {
                     .flatten()
                     .any(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
             });
-            stat.is_replaceable = self.data.contains(path)
+            let mut code = Vec::new();
+            if self.data.contains(path)
                 && stat.has_visible_files
                 && matches!(stat.kind, Ok(PathKind::Directory))
-                && may_be_code(path).unwrap_or(false);
-            let code = stat.is_replaceable.then(|| tracked::code(path));
-            let code = Vec::from_iter(code.iter().flatten().map(|file| path.join(file)));
-            stat.has_code = !code.is_empty();
+            {
+                match tracked::code(path) {
+                    Ok(names) => code.extend(names.iter().map(|name| path.join(name))),
+                    Err(error) => stat.git_error = Some(error.to_string()),
+                }
+                stat.has_code = !code.is_empty();
+                stat.is_replaceable = stat.has_code || may_be_code(path).unwrap_or(false);
+            }
             stat.digest = self
                 .data
                 .contains(path)
@@ -243,7 +249,7 @@ impl Checkout {
     }
 }
 
-/// A very large directory is data.
+/// A very large directory in which Git tracks nothing is data.
 fn may_be_code(directory: &Path) -> std::io::Result<bool> {
     let (mut pending, mut entries, mut bytes) = (vec![directory.to_owned()], 0, 0);
     while let Some(directory) = pending.pop() {

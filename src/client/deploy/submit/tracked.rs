@@ -4,31 +4,43 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use orc_base::os;
+use orc_base::{Context, Error, Result, os};
 use orc_compose::record::paths::{is_database, is_in_checkout};
 
-use crate::backup::environment::is_placeholder;
 use crate::remote::git::REPOSITORY_VARIABLES;
 
-/// The paths are relative. There are none outside a repository, or if Git tracks only what keeps a directory.
-pub(super) fn code(directory: &Path) -> BTreeSet<PathBuf> {
+/// Of the files that SQLite and DuckDB keep beside a database, and replay into it.
+const JOURNAL_SUFFIXES: [&str; 4] = ["-wal", "-shm", "-journal", ".wal"];
+
+/// The paths are relative. There are none if Git tracks only what keeps a directory. Fails outside a repository.
+pub(super) fn code(directory: &Path) -> Result<BTreeSet<PathBuf>> {
     // A source's checkout has no repository, and only the files of a commit.
     let mut names = if is_in_checkout(directory) {
         all_names(directory)
     } else {
-        tracked_names(directory)
+        tracked_names(directory)?
     };
     names.retain(|name| {
-        let path = directory.join(name);
-        !is_database(&path) && path.symlink_metadata().is_ok_and(|found| found.is_file())
+        let (text, found) = (os::to_slash(name), directory.join(name).symlink_metadata());
+        !is_database(name)
+            && !JOURNAL_SUFFIXES.iter().any(|suffix| text.ends_with(suffix))
+            && found.is_ok_and(|found| found.is_file() || found.is_symlink())
     });
     if names.iter().all(|name| is_placeholder(&os::to_slash(name))) {
         names.clear();
     }
-    names
+    Ok(names)
 }
 
-fn tracked_names(directory: &Path) -> BTreeSet<PathBuf> {
+/// Git tracks no directory without a file.
+pub(crate) fn is_placeholder(name: &str) -> bool {
+    matches!(
+        name.rsplit('/').next(),
+        Some(".gitkeep" | ".gitignore" | ".keep")
+    )
+}
+
+fn tracked_names(directory: &Path) -> Result<BTreeSet<PathBuf>> {
     let mut git = Command::new("git");
     for name in REPOSITORY_VARIABLES {
         git.env_remove(name);
@@ -42,9 +54,15 @@ fn tracked_names(directory: &Path) -> BTreeSet<PathBuf> {
             "safe.bareRepository=explicit",
         ])
         .args(["ls-files", "-z", "--recurse-submodules"]);
-    let listed = git.output().map(|output| output.stdout).unwrap_or_default();
-    let listed = String::from_utf8_lossy(&listed);
-    listed.split_terminator('\0').map(PathBuf::from).collect()
+    let output = git.output().context(|| "start git")?;
+    if !output.status.success() {
+        let text = String::from_utf8_lossy(&output.stderr);
+        return Err(Error::invalid(
+            text.lines().next().unwrap_or("git failed").to_owned(),
+        ));
+    }
+    let listed = String::from_utf8_lossy(&output.stdout);
+    Ok(listed.split_terminator('\0').map(PathBuf::from).collect())
 }
 
 fn all_names(directory: &Path) -> BTreeSet<PathBuf> {
@@ -73,19 +91,20 @@ fn all_names(directory: &Path) -> BTreeSet<PathBuf> {
 fn code_is_what_git_tracks_but_for_databases() {
     let directory = tempfile::tempdir().unwrap();
     let script = "mkdir -p app/lib uploads; touch uploads/.gitkeep
-        cd app; touch 'main ü.py' lib/a.py gone.py db.sqlite3; ln -s lib link; cd ..
+        cd app; touch 'main ü.py' lib/a.py gone.py db.sqlite3 db.sqlite3-wal; ln -s lib link; cd ..
         git init -q; git add .; rm app/gone.py; touch app/untracked.py uploads/photo";
     let mut shell = Command::new("sh");
     let status = shell.args(["-ec", script]).current_dir(&directory).status();
     assert!(status.unwrap().success());
-    let found = |name| code(&directory.path().join(name));
-    assert_eq!(found("app"), ["lib/a.py".into(), "main ü.py".into()].into());
+    let found = |name| code(&directory.path().join(name)).unwrap();
+    let tracked = ["lib/a.py", "link", "main ü.py"];
+    assert_eq!(found("app"), tracked.map(PathBuf::from).into());
     assert_eq!(found("uploads"), BTreeSet::new());
     std::fs::remove_dir_all(directory.path().join(".git")).unwrap();
-    assert_eq!(found("app"), BTreeSet::new());
+    code(&directory.path().join("app")).unwrap_err();
     let checkout = orc_compose::record::paths::CHECKOUT_DIR;
     let [from, to] = ["app", checkout].map(|name| directory.path().join(name));
     std::fs::rename(from, to).unwrap();
-    let all = ["lib/a.py", "main ü.py", "untracked.py"];
+    let all = ["lib/a.py", "link", "main ü.py", "untracked.py"];
     assert_eq!(found(checkout), all.map(PathBuf::from).into());
 }

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use orc_base::{Context, Result, Time, os};
-use orc_host::volume::project_files::CODE_XATTR;
+use orc_host::volume::project_files::{CODE_LINK_TIME, CODE_XATTR};
 use orc_linux::root::Root;
 use rustix::fs::{FileType, Mode, OFlags};
 
@@ -132,7 +132,15 @@ impl Visitor for Packer<'_, '_> {
         }
         self.source.check(entry.name.to_bytes(), self.file_bytes)?;
         self.builder.added_xattr = self.source.mark(entry.path);
-        self.builder.add(entry, &self.root.join(entry.path))?;
+        let mut stat = *entry.stat;
+        if self.builder.added_xattr.is_some() && entry.kind() == FileType::Symlink {
+            stat.st_mtime = CODE_LINK_TIME;
+        }
+        let entry = WalkEntry {
+            stat: &stat,
+            ..*entry
+        };
+        self.builder.add(&entry, &self.root.join(entry.path))?;
         Ok(WalkAction::Enter)
     }
 }

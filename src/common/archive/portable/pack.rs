@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use orc_base::{Context, Error, Result, Time, fs, os};
+use orc_host::volume::project_files::CODE_LINK_TIME;
 
 use crate::entry::EntryKind;
 use crate::name::MAX_DEPTH;
@@ -219,7 +220,11 @@ impl<'o> Packer<'o> {
             .modified()?
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        let mtime = modified.as_secs().cast_signed();
+        let mtime = if self.added_xattr.is_some() && metadata.is_symlink() {
+            CODE_LINK_TIME
+        } else {
+            modified.as_secs().cast_signed()
+        };
         self.writer.write_header(&Header {
             name: name.into(),
             kind,

@@ -37,6 +37,8 @@ pub const SENT_VERSION_LABEL: &str = "orc.dev/sent-version";
 pub const CODE_XATTR: &[u8] = b"user.orc.code";
 /// Its value in a client's archive. The node replaces that by a digest of the file.
 pub const UNSEALED: &[u8] = b"1";
+/// The modification time of the symbolic links that are code, in seconds. A link cannot have that attribute.
+pub const CODE_LINK_TIME: i64 = 1_000_000_007;
 
 /// The part of a sent directory's version that covers its code, if it has any.
 pub fn code_version(version: &str) -> Option<&str> {
@@ -133,6 +135,9 @@ pub struct DirectoryUpdate {
     pub from: String,
     /// The volume that has the current one. Unless it exists, it gets a copy of a directory that is not data.
     pub keep_as: String,
+    /// A file that both sides have changed stays, instead of failing the update.
+    #[serde(default)]
+    pub is_rollback: bool,
 }
 
 /// The request of [`ProjectFiles::attach_volume`].

@@ -217,7 +217,10 @@ fn release_file(core: &Core, volume: &Volume) -> Result<bool> {
     let Some((_, path)) = replaced_file(&volume.labels) else {
         let version = Some(volume).filter(|volume| volume.name.contains(FILE_VOLUME));
         let directory = version.and_then(|volume| sent::inspect(core, volume, true));
-        return directory.map_or_else(|| is_disposable(volume), |sent| Ok(!sent.is_data));
+        return directory.map_or_else(
+            || is_disposable(volume),
+            |sent| Ok(!sent.is_data && !sent::is_base(core, &volume.name)),
+        );
     };
     let path = Path::new(path);
     let is_free = path.is_file() && find_writer(core, path).is_none();

@@ -7,6 +7,7 @@
 
 mod listing;
 mod merge;
+mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -104,6 +105,21 @@ fn version_name(name: &str, version: &str) -> String {
     format!("{}.{version}", name.replacen(BIND_VOLUME, FILE_VOLUME, 1))
 }
 
+/// Whether `name` has the deployed version of a directory with code and data, against which the next update compares.
+pub(super) fn is_base(core: &Core, name: &str) -> bool {
+    let Some((prefix, version)) = name.rsplit_once('.') else {
+        return false;
+    };
+    let volume = core
+        .volumes
+        .get(&prefix.replacen(FILE_VOLUME, BIND_VOLUME, 1));
+    let is_deployed = |volume: &Volume| Sent::of(volume).is_some_and(|it| it.version == version);
+    let volume = volume
+        .ok()
+        .filter(|it| code_version(version).is_some() && is_deployed(it));
+    volume.is_some_and(|volume| inspect(core, &volume, true).is_some_and(|sent| sent.is_data))
+}
+
 /// Copies a new volume that has code, because its first version cannot be taken from it after a write. Blocks.
 pub(super) fn keep_first(core: &Core, name: &str) -> Result<()> {
     let volume = core.volumes.get(name)?;
@@ -163,6 +179,7 @@ pub(crate) async fn follow_task(core: &Arc<Core>, spec: &ContainerSpec) {
             let request = DirectoryUpdate {
                 from: version_name(name, version),
                 keep_as: version_name(name, &sent.version),
+                is_rollback: true,
             };
             let (core, service) = (core.clone(), spec.labels.get(SERVICE_LABEL).cloned());
             let updated = blocking(move || {
@@ -205,12 +222,11 @@ enum Change {
     Code(Merge),
 }
 
-/// `deployed` names the volume that has the version `old`, if the node has that.
 fn plan(
     core: &Core,
     directory: &Path,
     old: &Sent,
-    deployed: &str,
+    request: &DirectoryUpdate,
     new: &Listing,
 ) -> Result<Change> {
     let unwritten = old.compare(core, directory).and_then(|current| {
@@ -221,10 +237,14 @@ fn plan(
         return unwritten.context(|| WRITTEN);
     }
     // After an interrupted update, a missing file may be its work.
-    let base = core.volumes.get(deployed).ok();
+    let base = core.volumes.get(&request.keep_as).ok();
     let base = base.filter(|_| old.mix_of.is_empty());
     let base = base.map(|base| read(base.mountpoint.as_ref(), Size::MAX));
-    Merge::plan(directory, base.transpose()?.as_ref(), new).map(Change::Code)
+    let merge = Merge::plan(directory, base.transpose()?.as_ref(), new)?;
+    if !request.is_rollback {
+        merge.check_conflicts()?;
+    }
+    Ok(Change::Code(merge))
 }
 
 /// Blocks.
@@ -241,7 +261,7 @@ pub(super) fn update(core: &Core, name: &str, request: &DirectoryUpdate) -> Resu
     }
     let directory = Path::new(&volume.mountpoint).canonicalize()?;
     let (staged, wanted) = stage(core, &source, &new)?;
-    let change = plan(core, &directory, &old, &request.keep_as, &wanted)?;
+    let change = plan(core, &directory, &old, request, &wanted)?;
     let mut pending = old.clone();
     if old.mix_of.is_empty() && matches!(change, Change::Whole(_)) {
         keep(core, &volume, &old, &request.keep_as)?;

@@ -3,6 +3,7 @@
 //! Times do not count, nor do directories without files: a runtime creates those as mount points.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::CString;
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
@@ -13,7 +14,7 @@ use orc_archive::linux::metadata;
 use orc_archive::linux::walk::{Visitor, WalkAction, WalkEntry, walk};
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Result};
-use orc_host::volume::project_files::{CODE_XATTR, UNSEALED};
+use orc_host::volume::project_files::{CODE_LINK_TIME, CODE_XATTR, UNSEALED};
 use orc_linux::lease::is_open_for_writing;
 use orc_linux::root::Root;
 use orc_notation::digest::{Digest, Hasher};
@@ -44,10 +45,10 @@ impl Size {
 pub(super) struct Entry {
     /// With the file type.
     pub(super) mode: u32,
-    owner: (u32, u32),
+    pub(super) owner: (u32, u32),
     /// A digest, or the target of a link. Empty until it is read.
     pub(super) content: Vec<u8>,
-    /// The value of [`CODE_XATTR`]. `None` until it is read.
+    /// The value of [`CODE_XATTR`], or what a link with [`CODE_LINK_TIME`] would have there. Complete once it is read.
     pub(super) seal: Option<Vec<u8>>,
 }
 
@@ -81,8 +82,16 @@ impl Entry {
             mode: stat.st_mode,
             owner: (stat.st_uid, stat.st_gid),
             content: Vec::new(),
-            seal: None,
+            seal: (FileType::from_raw_mode(stat.st_mode) == FileType::Symlink
+                && stat.st_mtime == CODE_LINK_TIME)
+                .then(Vec::new),
         }
+    }
+
+    /// A link cannot be written to, only replaced, so its time is all the proof that it needs.
+    pub(super) fn set_target(&mut self, path: &Path, target: CString) {
+        self.content = target.into_bytes();
+        self.seal = self.seal.is_some().then(|| seal(path, &self.content));
     }
 
     pub(super) fn kind(&self) -> FileType {
@@ -133,7 +142,7 @@ impl Visitor for Lister {
     }
 }
 
-fn open_file(root: &Root, path: &Path) -> Result<File> {
+pub(super) fn open_file(root: &Root, path: &Path) -> Result<File> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK;
     Ok(root.open_at(path, flags, Mode::empty())?.into())
 }
@@ -169,7 +178,7 @@ impl Listing {
                 }
                 FileType::Symlink => {
                     let (parent, name) = root.parent_of(path)?;
-                    entry.content = rustix::fs::readlinkat(parent, name, Vec::new())?.into_bytes();
+                    entry.set_target(path, rustix::fs::readlinkat(parent, name, Vec::new())?);
                 }
                 _ => {}
             }

@@ -4,116 +4,18 @@
 //! keep. A file whose seal matches has not been written to. The deployed version, if the node still has it, also tells
 //! which files the client has not changed.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::os::fd::AsFd;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use orc_archive::linux::metadata;
-use orc_archive::linux::walk::{Visitor, WalkAction, WalkEntry, walk};
 use orc_base::{Error, Result, escape};
-use orc_host::volume::project_files::CODE_XATTR;
 use orc_linux::root::Root;
-use rustix::fs::{AtFlags, FileType};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, Uid};
 
-use super::listing::{BYTECODE_CACHE, Entry, Listing, Stamp, digest, stamp};
+use super::listing::{Entry, Listing, Stamp, open_file, stamp};
+use super::survey::Survey;
 
 /// How many files an error names.
 const MAX_NAMED: usize = 5;
-
-/// What an update needs to know of the directory.
-struct Survey<'a> {
-    new: &'a Listing,
-    /// The directories that can have code. `None` if any can.
-    scope: Option<BTreeSet<&'a Path>>,
-    /// Directories, sealed files, and whatever has a path of `new`.
-    entries: BTreeMap<PathBuf, (Entry, Stamp)>,
-    /// The directories with anything but unwritten code below them.
-    with_data: BTreeSet<PathBuf>,
-}
-
-impl Visitor for Survey<'_> {
-    fn visit(&mut self, found: &WalkEntry<'_>) -> Result<WalkAction> {
-        let (path, mut entry) = (found.path, Entry::new(found.stat));
-        let wanted = self.new.entries.get(path);
-        if entry.is_directory() && path.ends_with(BYTECODE_CACHE) {
-            return Ok(WalkAction::Skip);
-        }
-        if entry.kind() == FileType::RegularFile
-            && let Some((mut file, _)) = metadata::open_file(found.parent, found.name)?
-        {
-            entry.seal = metadata::xattr(file.as_fd(), CODE_XATTR)?;
-            if entry.seal.is_some() || wanted.is_some_and(|wanted| wanted.seal.is_some()) {
-                entry.content = digest(&mut file)?;
-            }
-        }
-        if !entry.is_directory() && !entry.is_code(path) {
-            self.add_data(path.parent().unwrap_or(path));
-        }
-        if entry.is_directory() || entry.seal.is_some() || wanted.is_some() {
-            self.entries.insert(path.into(), (entry, stamp(found.stat)));
-        }
-        if self.scope.as_ref().is_none_or(|scope| scope.contains(path)) {
-            Ok(WalkAction::Enter)
-        } else {
-            Ok(WalkAction::Skip)
-        }
-    }
-}
-
-/// The directories that have one of `files` below them.
-fn parents<'a>(files: impl Iterator<Item = &'a PathBuf>) -> BTreeSet<&'a Path> {
-    files.flat_map(|path| path.ancestors().skip(1)).collect()
-}
-
-impl<'a> Survey<'a> {
-    fn read(directory: &Path, base: Option<&'a Listing>, new: &'a Listing) -> Result<Self> {
-        let scope = base.map(|base| parents(base.code().chain(new.code()).map(|(path, _)| path)));
-        let mut survey = Self {
-            new,
-            scope,
-            entries: BTreeMap::new(),
-            with_data: BTreeSet::new(),
-        };
-        walk(File::open(directory)?.as_fd(), &mut survey)?;
-        let all = || survey.entries.iter().map(|(path, (it, _))| (path, it));
-        let code = all().filter(|(path, entry)| entry.is_code(path));
-        let with_code = parents(code.map(|(path, _)| path));
-        let others = all().filter(|(path, it)| it.is_directory() && !with_code.contains(&***path));
-        for path in Vec::from_iter(others.map(|(path, _)| path.clone())) {
-            survey.add_data(&path);
-        }
-        Ok(survey)
-    }
-
-    fn add_data(&mut self, directory: &Path) {
-        if !self.with_data.contains(directory) {
-            let all = directory.ancestors().map(Path::to_owned);
-            self.with_data.extend(all);
-        }
-    }
-
-    /// The code that the new version lacks. A directory whose code is all gone is removed only if it has nothing else:
-    /// it may be a database that was committed by mistake, which needs its unwritten files too.
-    fn removed(&self) -> BTreeMap<PathBuf, Entry> {
-        let is_hidden = |name: &std::ffi::OsStr| name.as_encoded_bytes().starts_with(b".");
-        let code = self.new.code().map(|(path, _)| path);
-        let mut with_code = parents(code.filter(|path| !path.file_name().is_some_and(is_hidden)));
-        with_code.insert(Path::new(""));
-        let removed = self.entries.iter().filter(|(path, (entry, _))| {
-            let wanted = self.new.get(path);
-            let without_code = path.ancestors().take_while(|it| !with_code.contains(it));
-            wanted.is_none_or(|wanted| wanted.is_directory() != entry.is_directory())
-                && (entry.is_directory() || entry.is_code(path))
-                && without_code
-                    .last()
-                    .is_none_or(|top| !self.with_data.contains(top))
-        });
-        removed
-            .map(|(path, (entry, _))| (path.clone(), entry.clone()))
-            .collect()
-    }
-}
 
 /// What happens to a file of the new version's code.
 #[derive(PartialEq)]
@@ -123,27 +25,61 @@ enum Decision {
     Conflict,
 }
 
-/// `found` is what the server has at `path`, and `before` what the deployed version has.
-fn decide(path: &Path, found: Option<&Entry>, before: Option<&Entry>, new: &Entry) -> Decision {
-    let is_changed = before.is_none_or(|old| old.seal != new.seal || old.mode != new.mode);
-    let Some(found) = found else {
-        // Otherwise a service has removed it.
-        return if is_changed {
+/// The only permission that Git tracks.
+fn is_executable(entry: &Entry) -> bool {
+    entry.mode & 0o100 != 0
+}
+
+/// One path of the new version's code.
+struct Versions<'a> {
+    /// What the server has.
+    found: Option<&'a Entry>,
+    /// What the deployed version has.
+    before: Option<&'a Entry>,
+    new: &'a Entry,
+}
+
+impl Versions<'_> {
+    fn changes_mode(&self) -> bool {
+        let old = self.before.or(self.found);
+        old.is_some_and(|old| is_executable(old) != is_executable(self.new))
+    }
+
+    fn decide(&self, is_unwritten: bool) -> Decision {
+        let new = self.new;
+        let is_changed = self.before.is_none_or(|old| old.seal != new.seal) || self.changes_mode();
+        let Some(found) = self.found else {
+            // Otherwise a service has removed it.
+            return if is_changed {
+                Decision::Write
+            } else {
+                Decision::Keep
+            };
+        };
+        let (is_current, has_seal) = (found.content == new.content, found.seal == new.seal);
+        if is_current && has_seal && !self.changes_mode() {
+            Decision::Keep
+        } else if is_current || is_unwritten {
             Decision::Write
+        } else if is_changed && !has_seal {
+            Decision::Conflict
         } else {
             Decision::Keep
+        }
+    }
+
+    /// A file keeps the permissions that it has on the server, as if it was edited there.
+    fn mode(&self) -> u32 {
+        let is_file = |entry: &&Entry| entry.kind() == FileType::RegularFile;
+        let Some(found) = self.found.filter(|it| is_file(it) && is_file(&self.new)) else {
+            return self.new.mode;
         };
-    };
-    let (is_current, has_seal) = (found.content == new.content, found.seal == new.seal);
-    let is_as_before = |old: &Entry| !old.is_directory() && old.content == found.content;
-    if is_current && has_seal && (!is_changed || found.mode == new.mode) {
-        Decision::Keep
-    } else if is_current || found.is_code(path) || before.is_some_and(is_as_before) {
-        Decision::Write
-    } else if is_changed && !has_seal {
-        Decision::Conflict
-    } else {
-        Decision::Keep
+        let permissions = match (self.changes_mode(), is_executable(self.new)) {
+            (false, _) => found.mode & 0o777,
+            (true, false) => found.mode & 0o666,
+            (true, true) => found.mode & 0o777 | (found.mode & 0o444) >> 2,
+        };
+        self.new.mode & !0o7777 | permissions
     }
 }
 
@@ -152,44 +88,71 @@ pub(super) struct Merge {
     old: Listing,
     new: Listing,
     stamps: BTreeMap<PathBuf, Stamp>,
+    /// The files that both sides have changed, which stay.
+    conflicts: Vec<PathBuf>,
 }
 
 impl Merge {
-    /// Fails if a file has changed on both sides. Updating only the others could mix two copies of a database.
     pub(super) fn plan(directory: &Path, base: Option<&Listing>, new: &Listing) -> Result<Self> {
         let survey = Survey::read(directory, base, new)?;
-        let removed = survey.removed();
+        let (removed, own) = (survey.removed(), Entry::new(&rustix::fs::stat(directory)?));
         let found = |path: &Path| {
             let entry = survey.entries.get(path).map(|(entry, _)| entry);
             entry.filter(|_| !removed.contains_key(path))
         };
         let (mut old, mut wanted, mut conflicts) = (removed.clone(), BTreeMap::new(), Vec::new());
         for (path, entry) in new.code() {
-            let before = base.and_then(|base| base.entries.get(path));
-            let decision = decide(path, found(path), before, entry);
+            let versions = Versions {
+                found: found(path),
+                before: base.and_then(|base| base.entries.get(path)),
+                new: entry,
+            };
+            let is_unwritten = found(path).is_some_and(|it| survey.is_unwritten(path, it));
+            let decision = versions.decide(is_unwritten);
             if decision == Decision::Keep {
                 continue;
             }
             let mut above = path.ancestors().skip(1).filter_map(found);
             if decision == Decision::Conflict || !above.all(Entry::is_directory) {
-                conflicts.push(path);
+                conflicts.push(path.clone());
                 continue;
             }
+            // A service may have taken its files over. What is new belongs to the owner of its directory.
+            let owner = path.ancestors().find_map(found).unwrap_or(&own).owner;
+            let mut written = entry.clone();
+            (written.mode, written.owner) = (versions.mode(), owner);
             old.extend(found(path).map(|entry| (path.clone(), entry.clone())));
-            wanted.insert(path.clone(), entry.clone());
-            let above = path.ancestors().skip(1).filter(|it| it.parent().is_some());
-            let missing = above.filter(|it| found(it).is_none());
-            wanted.extend(missing.filter_map(|it| Some((it.to_owned(), new.get(it)?.clone()))));
-        }
-        if !conflicts.is_empty() {
-            return Err(conflict(&conflicts));
+            wanted.insert(path.clone(), written);
+            for parent in path.ancestors().skip(1).filter(|it| it.parent().is_some()) {
+                if let (None, Some(mut created)) = (found(parent), new.get(parent).cloned()) {
+                    created.owner = owner;
+                    wanted.insert(parent.to_owned(), created);
+                }
+            }
         }
         let touched = survey.entries.iter().filter(|it| old.contains_key(it.0));
         Ok(Self {
             stamps: touched.map(|(path, it)| (path.clone(), it.1)).collect(),
             old: Listing::of(old),
             new: Listing::of(wanted),
+            conflicts,
         })
+    }
+
+    /// Fails if a file has changed on both sides. Updating only the others could mix two copies of a database.
+    pub(super) fn check_conflicts(&self) -> Result<()> {
+        if self.conflicts.is_empty() {
+            return Ok(());
+        }
+        let shown = |path: &PathBuf| escape::line(&path.to_string_lossy()).into_owned();
+        let mut names = Vec::from_iter(self.conflicts.iter().take(MAX_NAMED).map(shown));
+        if self.conflicts.len() > MAX_NAMED {
+            names.push(format!("{} more", self.conflicts.len() - MAX_NAMED));
+        }
+        Err(Error::conflict(format!(
+            "both the project and the server have changed {}: to keep the server's, untrack it with `git rm --cached`; to replace it, remove it in the container",
+            names.join(", ")
+        )))
     }
 
     /// Fails if an entry that it replaces has changed since the plan, or is open for writing.
@@ -211,21 +174,26 @@ impl Merge {
 
     /// See [`Listing::apply`].
     pub(super) fn apply(&self, directory: &Path, staged: &Path) -> Result<()> {
+        let root = Root::open(staged)?;
+        for (path, entry) in self.new.entries.iter().filter(|it| !it.1.is_directory()) {
+            let (parent, name) = root.parent_of(path)?;
+            let (uid, gid) = (Uid::from_raw(entry.owner.0), Gid::from_raw(entry.owner.1));
+            rustix::fs::chownat(
+                parent,
+                name,
+                Some(uid),
+                Some(gid),
+                AtFlags::SYMLINK_NOFOLLOW,
+            )?;
+            if entry.kind() == FileType::RegularFile {
+                rustix::fs::fchmod(
+                    open_file(&root, path)?,
+                    Mode::from_raw_mode(entry.mode & 0o777),
+                )?;
+            }
+        }
         self.old.apply(directory, &self.new, staged)
     }
-}
-
-fn conflict(paths: &[&PathBuf]) -> Error {
-    let names = paths.iter().take(MAX_NAMED);
-    let mut names =
-        Vec::from_iter(names.map(|it| escape::line(&it.to_string_lossy()).into_owned()));
-    if paths.len() > MAX_NAMED {
-        names.push(format!("{} more", paths.len() - MAX_NAMED));
-    }
-    Error::conflict(format!(
-        "both the project and the server have changed {}: to keep the server's, untrack it with `git rm --cached`; to replace it, remove it in the container",
-        names.join(", ")
-    ))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use orc_base::{Kind, Result};
+use orc_base::{Error, Kind, Result};
 use orc_host::container::Mount;
 use orc_host::volume::project_files::{
     DirectoryUpdate, SENT_VERSION_LABEL, SentDirectory, code_version,
@@ -25,9 +25,10 @@ impl Planner<'_> {
         planned: &mut Placement,
     ) -> Result<Option<SentDirectory>> {
         let (project, tree) = (self.project, self.source(root));
-        let is_replaceable =
-            !self.up.rollback && !self.up.is_restore && project.paths.stat(root).is_replaceable;
-        let has_code = is_replaceable && project.paths.stat(root).has_code;
+        let is_update = !self.up.rollback && !self.up.is_restore;
+        let stat = project.paths.stat(root);
+        let (is_replaceable, has_code) =
+            (is_update && stat.is_replaceable, is_update && stat.has_code);
         if planned.seed.is_some() {
             if !is_replaceable {
                 return Ok(None);
@@ -50,19 +51,34 @@ impl Planner<'_> {
         let mut mounted = self.recorded.iter().filter(|_| !self.up.is_restore);
         let recorded =
             mounted.find_map(|(path, version)| path.starts_with(root).then_some(version));
-        let local =
-            (has_code || is_replaceable && !sent.is_data).then(|| project.paths.fingerprint(&tree));
-        let Some(wanted) = recorded.cloned().or(local.and_then(Result::ok)) else {
+        let scope = self.up.scope(project)?;
+        let mut users = mounts::services_mounting(project, root).into_iter();
+        let is_deployed = users.any(|user| scope.contains(&user.name));
+        let shown = || names::with_location(project, root);
+        // A service with data must not go on with old code, so what hides the new code is an error.
+        let needs_code = is_deployed && is_update && code_version(&sent.version).is_some();
+        if let Some(error) = stat.git_error.as_ref().filter(|_| needs_code)
+            && inspect(&planned.name, true)
+                .await?
+                .is_some_and(|it| it.is_data)
+        {
+            return Err(Error::conflict(format!(
+                "{} has data on the server, so only a Git checkout can update its code: {error}",
+                shown()
+            )));
+        }
+        let local = match (has_code || is_replaceable && !sent.is_data)
+            .then(|| project.paths.fingerprint(&tree))
+        {
+            Some(Err(error)) if needs_code => return Err(error),
+            local => local.and_then(Result::ok),
+        };
+        let Some(wanted) = recorded.cloned().or(local) else {
             sent.is_data |= !self.up.rollback;
             return Ok(Some(sent));
         };
-        let scope = self.up.scope(project)?;
-        let mut users = mounts::services_mounting(project, root).into_iter();
         // A stand-in for the fingerprint is no reason to read the server's copy.
-        if wanted != sent.version
-            && project.paths.missing().is_empty()
-            && users.any(|user| scope.contains(&user.name))
-        {
+        if wanted != sent.version && project.paths.missing().is_empty() && is_deployed {
             let compared = inspect(&planned.name, true).await?;
             sent.is_data = compared.is_none_or(|compared| compared.is_data);
             let from = names::versioned_volume(project, root, &wanted);
@@ -73,20 +89,24 @@ impl Planner<'_> {
                 planned.attach.update = Some(DirectoryUpdate {
                     from,
                     keep_as: names::versioned_volume(project, root, &sent.version),
+                    is_rollback: self.up.rollback,
                 });
                 planned.seed = (!has_copy).then(|| tree.clone());
                 planned.version.clone_from(&wanted);
                 sent.version = wanted;
+            } else if has_new_code {
+                return Err(Error::conflict(format!(
+                    "{} cannot be rolled back, because its node no longer has that version: check out its commit, and run `orc up`",
+                    shown()
+                )));
             } else if recorded.is_some() {
-                let reason = if sent.is_data && !has_new_code {
+                let reason = if sent.is_data {
                     "it has been written to"
                 } else {
                     "its node no longer has that version"
                 };
-                self.transfer.warnings.push(format!(
-                    "{} is not rolled back, because {reason}",
-                    names::with_location(project, root)
-                ));
+                let warning = format!("{} is not rolled back, because {reason}", shown());
+                self.transfer.warnings.push(warning);
             }
         }
         if !sent.is_data || has_code {

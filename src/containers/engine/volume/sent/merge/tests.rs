@@ -1,8 +1,9 @@
 //! Updates of the code in a directory that has been written to.
 
+use std::fs::File;
 use std::process::Command;
 
-use orc_host::volume::project_files::UNSEALED;
+use orc_host::volume::project_files::{CODE_LINK_TIME, CODE_XATTR, UNSEALED};
 use rustix::fs::XattrFlags;
 use tempfile::TempDir;
 
@@ -25,7 +26,8 @@ fn version(tracked: &str, untracked: &str) -> (TempDir, Listing) {
         let path = directory.path().join(name);
         rustix::fs::setxattr(path, CODE_XATTR, UNSEALED, XattrFlags::empty()).unwrap();
     }
-    run(&directory, untracked);
+    let links = format!("find . -type l -exec touch -h -d @{CODE_LINK_TIME} {{}} +");
+    run(&directory, &format!("{links}; {untracked}"));
     let listing = Listing::new(directory.path(), Size::MAX).unwrap();
     let mut listing = listing.read(directory.path()).unwrap();
     listing.seal_code(directory.path()).unwrap();
@@ -40,16 +42,16 @@ fn deploy(written: &str, edit: &str, untracked: &str, has_base: bool) -> String 
     let ((live, _), (_, base)) = (version(APP, LOCAL), version(APP, LOCAL));
     run(&live, &format!("echo server >db; {written}"));
     let (staged, new) = version(&format!("{APP}; {edit}"), untracked);
-    let list = || run(&live, "grep -r . . | cut -c3- | LC_ALL=C sort | xargs");
-    let before = list();
-    match Merge::plan(live.path(), has_base.then_some(&base), &new) {
-        Ok(merge) => {
+    let all = "(grep -r . .; find . -type l -printf '%p=%l\\n')";
+    let list = || run(&live, &format!("{all} | cut -c3- | LC_ALL=C sort | xargs"));
+    let merge = Merge::plan(live.path(), has_base.then_some(&base), &new).unwrap();
+    match merge.check_conflicts() {
+        Ok(()) => {
             merge.check_unchanged(live.path()).unwrap();
             merge.apply(live.path(), staged.path()).unwrap();
             list().trim().to_owned()
         }
         Err(error) => {
-            assert_eq!(list(), before);
             let text = error.to_string();
             let names = text.split(':').next().unwrap();
             names.replace("both the project and the server have changed", "conflict:")
@@ -105,7 +107,18 @@ fn code_follows_the_client_and_data_stays() {
             "",
             "app/main:2 db:server lib:2 todo:1",
         ),
-        ("", "rm -r lib", "", "app:1 db:server todo:1"),
+        (
+            "mkdir lib/mounted",
+            "rm -r lib",
+            "",
+            "app:1 db:server todo:1",
+        ),
+        (
+            "",
+            "rm -r lib todo; ln -s . lib; ln -s app todo",
+            "",
+            "app:1 db:server lib=. todo=app",
+        ),
         // A database that was committed, and then removed from the repository.
         (
             "echo x >lib/a",
@@ -152,8 +165,59 @@ fn the_deployed_version_tells_what_the_client_has_not_changed() {
         (replaced, true, format!("{rest} todo:x")),
         (replaced, false, "conflict: todo".to_owned()),
     ] {
-        assert_eq!(deploy(written, "echo 2 >app", "", has_base), expected);
+        let edit = "echo 2 >app; chmod g+w todo";
+        assert_eq!(deploy(written, edit, "", has_base), expected);
     }
+    let rewritten = deploy("sed -i s/x/y/ todo", "echo 2 >app; rm todo", "", true);
+    assert_eq!(rewritten, rest);
+}
+
+/// Applies what does not conflict, as a rollback does.
+fn update(live: &TempDir, base: &Listing, (staged, new): &(TempDir, Listing)) {
+    let merge = Merge::plan(live.path(), Some(base), new).unwrap();
+    merge.apply(live.path(), staged.path()).unwrap();
+}
+
+#[test]
+fn links_follow_unless_the_server_has_replaced_them() {
+    let links = "echo 1 >app; for name in moved gone file own; do ln -s 1 $name; done";
+    let (live, base) = version(links, LOCAL);
+    run(&live, "ln -sf server own");
+    let new = "echo 1 | tee app file; for name in moved own added; do ln -s 2 $name; done";
+    update(&live, &base, &version(new, ""));
+    let found = run(
+        &live,
+        "find . -mindepth 1 -printf '%P=%l\\n' | sort | xargs",
+    );
+    assert_eq!(found, "added=2 app= db= file= moved=2 own=server\n");
+}
+
+#[test]
+fn a_file_that_is_no_longer_tracked_stays_when_another_clone_lacks_it() {
+    let (live, first) = version("echo 1 | tee app .env", LOCAL);
+    let second = version("echo 2 >app", "echo 1 >.env");
+    update(&live, &first, &second);
+    update(&live, &second.1, &version("echo 3 >app", ""));
+    assert_eq!(run(&live, "cat app .env"), "3\n1\n");
+}
+
+#[test]
+fn files_keep_the_owner_and_permissions_that_a_service_gave_them() {
+    let (live, base) = version("umask 22; echo 1 | tee key run", LOCAL);
+    let owner = if rustix::process::geteuid().is_root() {
+        "1234".to_owned()
+    } else {
+        rustix::process::geteuid().as_raw().to_string()
+    };
+    run(
+        &live,
+        &format!("chown -R {owner} .; chmod 600 key; chmod 640 run"),
+    );
+    let new = "umask 22; mkdir lib; echo 2 | tee key run lib/a; chmod +x run";
+    update(&live, &base, &version(new, ""));
+    let found = run(&live, "stat -c %u:%a key run lib lib/a | xargs");
+    let expected = ["600", "750", "755", "644"].map(|mode| format!("{owner}:{mode}"));
+    assert_eq!(found.trim(), expected.join(" "));
 }
 
 #[test]
