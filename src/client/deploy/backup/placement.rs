@@ -80,6 +80,13 @@ struct Planner<'a> {
     copies: Vec<ClusterVolume>,
 }
 
+/// A [`SENT_LABEL`] with which only the code of a directory follows the client.
+fn as_data(label: &str) -> Option<String> {
+    let mut members: serde_json::Map<_, _> = serde_json::from_str(label).ok()?;
+    members.insert("is_data".into(), true.into());
+    serde_json::to_string(&members).ok()
+}
+
 impl<'a> Planner<'a> {
     fn selected(&self) -> Vec<(usize, &'a Item)> {
         let only = &self.request.only;
@@ -348,22 +355,25 @@ impl<'a> Planner<'a> {
                     .into_owned(),
             },
         };
-        // Without the backup's release, a cluster's tasks would return the directory to their own version.
-        // A new project directory lacks the code, so it must not replace that of a volume that stands for it.
+        // Without the backup's release, a cluster's tasks would return the directory to their own version. So would
+        // `up` in a new project directory, which lacks the files of a volume that stands for it.
         let is_incomplete = !self.request.needs_volumes
             && os::daemon_path(self.request.directory).starts_with(&path.path);
-        let sent = sent
-            .iter()
-            .filter(|_| self.request.starts && self.request.only.is_empty() && !is_incomplete);
+        let follows = self.request.starts && self.request.only.is_empty() && !is_incomplete;
+        let sent = sent.as_deref().and_then(|label| {
+            if follows {
+                Some(label.to_owned())
+            } else {
+                as_data(label)
+            }
+        });
         // A read-only parent directory is restored first, and may have filled it.
         Some(Destination {
             replace: self.request.force || source.volume_name().is_none(),
             source,
             is_file,
             spec: VolumeSpec {
-                labels: sent
-                    .map(|label| (SENT_LABEL.into(), label.clone()))
-                    .collect(),
+                labels: BTreeMap::from_iter(sent.map(|label| (SENT_LABEL.into(), label))),
                 ..VolumeSpec::default()
             },
             anonymous: false,

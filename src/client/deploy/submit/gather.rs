@@ -30,11 +30,16 @@ pub(super) enum Depth {
     Files,
     /// Also the secrets, configs and backup password.
     Release,
+    /// The release of a backup. Its directory is no checkout, so nothing there updates a writable directory.
+    Restored,
 }
 
 impl Depth {
     pub(super) fn of(change: &Change) -> Self {
         match change {
+            Change::Restore(RestoreStep::Start {
+                release: Some(_), ..
+            }) => Self::Restored,
             Change::Apply(..)
             | Change::DeployStack(_)
             | Change::FromDocker(_)
@@ -119,14 +124,14 @@ impl Checkout {
             .map(|path| Question::Stat(os::daemon_path(path)));
         let read = read
             .iter()
-            .filter(|path| depth == Depth::Release && path.is_file());
+            .filter(|path| depth >= Depth::Release && path.is_file());
         let questions = stats
             .chain(read.map(|path| Question::Content(os::daemon_path(path))))
             .collect();
         self.directories.insert(directory.clone());
         self.own.append(&mut paths);
         let is_sent = self.is_remote || project.remote.is_cached || is_in_checkout(directory);
-        if is_sent && depth >= Depth::Files {
+        if is_sent && (Depth::Files..Depth::Restored).contains(&depth) {
             self.data.append(&mut writable_roots(project, [].into()));
         }
         questions

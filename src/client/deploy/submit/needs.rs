@@ -74,7 +74,7 @@ impl<'a> Supplier<'a> {
         if depth >= Depth::Files {
             local.digests = digests::of(project);
         }
-        if depth == Depth::Release && !self.context.connection.is_scoped() {
+        if depth >= Depth::Release && !self.context.connection.is_scoped() {
             local.repository = backup::settings(project).ok().flatten().map(|own| {
                 settings::repository(
                     own.repository.0,

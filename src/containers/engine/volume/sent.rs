@@ -52,6 +52,9 @@ struct Sent {
     /// During an update, the volumes that have the versions which the files come from.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     mix_of: BTreeSet<String>,
+    /// It stays data even if it equals a version, as when the client has downloaded the server's files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_data: bool,
 }
 
 impl Sent {
@@ -67,6 +70,9 @@ impl Sent {
 
     /// Fails if something has written to the directory.
     fn compare(&self, core: &Core, directory: &Path) -> Result<Listing> {
+        if self.is_data {
+            return Err(Error::conflict("it has data"));
+        }
         let (mut versions, mut limit) = (Vec::new(), self.size);
         for name in &self.mix_of {
             let version = read(core.volumes.get(name)?.mountpoint.as_ref(), Size::MAX)?;
@@ -96,6 +102,7 @@ pub(super) fn receive(directory: &Path, version: &str) -> Result<BTreeMap<String
         digest: listing.digest(),
         size: listing.size,
         mix_of: BTreeSet::new(),
+        is_data: false,
     };
     sent.labels()
 }
@@ -135,7 +142,7 @@ pub(super) fn keep_first(core: &Core, name: &str) -> Result<()> {
 pub(super) fn inspect(core: &Core, volume: &Volume, compare: bool) -> Option<SentDirectory> {
     let (sent, directory) = (Sent::of(volume)?, Path::new(&volume.mountpoint));
     let is_whole = sent.mix_of.is_empty();
-    let is_unwritten = if compare || !is_whole {
+    let is_unwritten = if compare || !is_whole || sent.is_data {
         sent.compare(core, directory)
             .and_then(|listing| listing.check_closed(directory, &Listing::default()))
             .is_ok()
@@ -263,7 +270,8 @@ pub(super) fn update(core: &Core, name: &str, request: &DirectoryUpdate) -> Resu
     let (staged, wanted) = stage(core, &source, &new)?;
     let change = plan(core, &directory, &old, request, &wanted)?;
     let mut pending = old.clone();
-    if old.mix_of.is_empty() && matches!(change, Change::Whole(_)) {
+    pending.is_data = matches!(change, Change::Code(_));
+    if old.mix_of.is_empty() && !pending.is_data {
         keep(core, &volume, &old, &request.keep_as)?;
         pending.mix_of.insert(request.keep_as.clone());
     }
@@ -293,6 +301,7 @@ pub(super) fn update(core: &Core, name: &str, request: &DirectoryUpdate) -> Resu
     rustix::fs::syncfs(&disk)?;
     save(&Sent {
         first: old.first,
+        is_data: pending.is_data,
         ..new
     })
 }

@@ -63,7 +63,7 @@ impl Planner<'_> {
                 .is_some_and(|it| it.is_data)
         {
             return Err(Error::conflict(format!(
-                "{} has data on the server, so only a Git checkout can update its code: {error}",
+                "{} has data on the server, so only a Git checkout can update its code: {error}; deploy from one, or run `git init` here to leave the code as it is",
                 shown()
             )));
         }
