@@ -20,11 +20,12 @@ use crate::state::records::ContainerRecord;
 use crate::system::info;
 
 pub(crate) fn inspect(core: &Core, handle: &ContainerHandle) -> Container {
+    // The routes must know a starting container's addresses before its program runs. This is read before the state,
+    // or a start that ends in between would count as neither starting nor running.
+    let is_starting = matches!(handle.phase(), Phase::Starting { .. });
     let (record, state) = (handle.record(), handle.reported_state());
     let is_running = state.lifecycle.phase.is_running();
     let sandbox = state.sandbox.as_ref().filter(|_| is_running);
-    // The routes must know a starting container's addresses before its program runs.
-    let is_starting = matches!(handle.phase(), Phase::Starting { .. });
     let attached = state.sandbox.as_ref().filter(|_| is_running || is_starting);
     // Missing before the first start, and under a shim of the previous release.
     let json_log = core
