@@ -2,7 +2,7 @@
 
 CARGO ?= cargo
 # All test targets build with this and with the same features, so that nothing is compiled twice.
-LINTED = RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/clippy.sh
+LINTED = RUSTC_WRAPPER=$(CURDIR)/tests/rustc.sh RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/clippy.sh
 E2E = $(LINTED) $(CARGO) test --workspace --all-features --locked --test orc --
 # Debian packages. COMMAND:PACKAGE is installed only if the command is missing.
 BUILD_PACKAGES = gcc libc6-dev
