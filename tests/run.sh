@@ -58,8 +58,9 @@ scenarios=$!
     lane doc 1 nice make --no-print-directory doc-check && exit "$status"
 } &
 unit=$!
-# These never wait, so they get the CPU time that the others leave.
-lane edits "$(nproc)" nice -n 19 "${cargo_test[@]}" --test edits -- $edits &
+# These never wait, so they get the CPU time that the others leave. All five start at once, so that none is left
+# to run alone at the end.
+lane edits 5 nice -n 19 "${cargo_test[@]}" --test edits -- $edits &
 sequences=$!
 lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- --exact "${skip_slow[@]}" || status=1
 wait $scenarios || status=1
