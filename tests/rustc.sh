@@ -1,5 +1,5 @@
 #!/bin/sh
-# A RUSTC_WRAPPER that makes unoptimized code about twice as fast, and compiles it in about the same time.
+# A RUSTC_WRAPPER that makes unoptimized code faster, and compiles it in about the same time.
 #
 # Such code spends most of its time in calls of tiny generic functions. `opt-level = 1` would more than double the
 # build, whereas inlining them costs about as much as a single codegen unit saves. It has to apply to every crate,
