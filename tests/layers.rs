@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 /// Every layer with the layers that it may use, lowest first.
 const LAYERS: &[(&str, &[&str])] = &[
+    ("async-trait", &[]),
     ("base", &[]),
     ("linux", &["base"]),
     ("tls", &["base"]),
@@ -313,6 +314,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 const CLIENT_LAYERS: &[&str] = &[
     "apply",
     "archive",
+    "async-trait",
     "base",
     "cli",
     "commands",
