@@ -170,22 +170,27 @@ impl FromStr for Time {
 /// More lenient than jiff's parser: February 30 and second 60 carry over, and a fraction may have
 /// any number of digits.
 fn parse(text: &str) -> Option<Time> {
-    let (date, rest) = text.split_at_checked(10)?;
-    let mut date = date.split('-').map(digits);
-    let (year, month, day) = (date.next()??, date.next()??, date.next()??);
-    let rest = rest.strip_prefix(['T', 't', ' '])?;
-    let (clock, rest) = rest.split_at_checked(8)?;
-    let mut clock = clock.split(':').map(digits);
-    let (hour, minute, second) = (clock.next()??, clock.next()??, clock.next()??);
+    let (start, rest) = text.split_at_checked(19)?;
+    let separators = [4, 7, 10, 13, 16].map(|at| start.as_bytes()[at]);
+    if !matches!(separators, [b'-', b'-', b'T' | b't' | b' ', b':', b':']) {
+        return None;
+    }
+    let (year, month, day) = (
+        digits(&start[..4])?,
+        digits(&start[5..7])?,
+        digits(&start[8..10])?,
+    );
+    let (hour, minute, second) = (
+        digits(&start[11..13])?,
+        digits(&start[14..16])?,
+        digits(&start[17..])?,
+    );
     let (fraction, zone) = match rest.strip_prefix('.') {
         Some(rest) => {
-            let end = rest.find(|c: char| !c.is_ascii_digit())?;
-            let nine: String = rest[..end]
-                .chars()
-                .chain("000000000".chars())
-                .take(9)
-                .collect();
-            (digits(&nine)?, &rest[end..])
+            let end = rest.bytes().position(|byte| !byte.is_ascii_digit())?;
+            let known = &rest[..end.min(9)];
+            let scale = 10_i64.pow(9 - known.len() as u32);
+            (digits(known).unwrap_or(0) * scale, &rest[end..])
         }
         None => (0, rest),
     };
@@ -264,6 +269,9 @@ mod tests {
             "2026-01-01T00:00:00+-1:00",
             "2026-01-01T-1:00:00Z",
             "+026-01-01T00:00:00Z",
+            "2026-1-001T00:00:00Z",
+            "2026-01-éT00:00:00Z",
+            "2026-01-01T00:00:0éZ",
         ] {
             assert!(bad.parse::<Time>().is_err(), "{bad}");
         }

@@ -50,12 +50,10 @@ impl Serialize for Encoded {
 
 /// Adds the escapes that Go's JSON encoder writes and `serde_json` does not.
 pub(crate) fn escape_html(json: &str) -> String {
-    let mut escaped = String::with_capacity(json.len());
-    for character in json.chars() {
-        if matches!(character, '<' | '>' | '&' | '\u{2028}' | '\u{2029}') {
-            escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
-        } else {
-            escaped.push(character);
+    let mut escaped = json.to_owned();
+    for character in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
+        if json.contains(character) {
+            escaped = escaped.replace(character, &format!("\\u{:04x}", u32::from(character)));
         }
     }
     escaped
