@@ -166,10 +166,15 @@ impl Server {
         listener: TcpListener,
         handler: impl Fn(&Request, usize) -> Reply + Send + Sync + 'static,
     ) -> Self {
+        Self::spawn(listener, Box::new(handler))
+    }
+
+    /// Not generic, because Tokio's task machinery would be compiled anew for each test.
+    fn spawn(listener: TcpListener, handler: Box<Handler>) -> Self {
         let address = listener.local_addr().unwrap();
         let (log, sent) = (Arc::default(), Arc::default());
         let state = Arc::new(State {
-            handler: Box::new(handler),
+            handler,
             log: Arc::clone(&log),
             bytes_sent: Arc::clone(&sent),
             counts: Mutex::default(),
