@@ -1,5 +1,5 @@
 #!/bin/bash
-# A RUSTDOC for `cargo test --doc` that documents each library instead of testing it, and fails on warnings.
+# A RUSTDOC for `cargo test --doc` that checks the documentation of each library instead of testing it, and fails on warnings.
 # That reuses the dependencies which the tests were built with, whereas `cargo doc` checks all of them once more.
 arguments=()
 while [ $# != 0 ]; do
@@ -10,4 +10,9 @@ while [ $# != 0 ]; do
     esac
     shift
 done
-exec rustdoc "${arguments[@]}" --document-private-items --out-dir "${CARGO_TARGET_DIR:-target}/doc" -D warnings
+output=${CARGO_TARGET_DIR:-target}/doc
+mkdir -p "$output"
+# As in rustc.sh.
+export MALLOC_CONF=thp:always,metadata_thp:always
+# The warnings come before the pages, which nobody reads here.
+exec rustdoc "${arguments[@]}" --document-private-items --emit=dep-info --out-dir "$output" -D warnings
