@@ -281,6 +281,8 @@ impl Cluster {
             .env("HOME", self.directory.path())
             .env("KUBECACHEDIR", self.directory.path().join("cache"))
             .env("TMPDIR", self.directory.path())
+            // Garbage collection is a quarter of the CPU time of a command.
+            .env("GOGC", "1000")
             .env("EDITOR", "sed -i 's/replicas: 1/replicas: 4/'")
             .kill_on_drop(true)
             .stdin(Stdio::piped())
