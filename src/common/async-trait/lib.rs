@@ -1,7 +1,7 @@
 //! `#[async_trait]`, which boxes the futures of a trait's `async fn`s so that the trait can be used as `dyn`.
 //!
 //! The `async-trait` crate gives each argument its own lifetime and relates them in a `where` clause. With such a clause
-//! rustc proves `Send` anew for each `impl` (rust-lang/rust#157595), which was half of the time to compile the API
+//! rustc proves `Send` anew for each `impl` (rust-lang/rust#157595), which was half of the time to check the API
 //! server. Here all arguments share one lifetime. Once rustc caches those proofs, that crate can replace this one.
 
 use proc_macro::TokenStream;
